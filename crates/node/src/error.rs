@@ -210,12 +210,14 @@ pub enum Error {
     /// The store has reached its size limit. Nothing was changed.
     #[error("{}", replica::full(*.0))]
     Full(u64),
-    /// A watch has fallen behind the changes that the cluster keeps. Read the range again, and watch from there.
-    #[error(
-        "the changes before revision {oldest} are no longer kept: read anew and watch from there"
-    )]
+    /// A watch has fallen behind the changes that the cluster keeps, or the state was replaced by a take-over, a restore
+    /// or another cluster. Read the range again, and watch from there.
+    #[error("{}: read anew and watch from there", match oldest {
+        0 => "the state was replaced by that of another cluster or history".to_owned(),
+        _ => format!("the changes before revision {oldest} are no longer kept"),
+    })]
     Compacted {
-        /// The first revision that is still kept.
+        /// The first revision that is still kept, or 0 if the watch's revisions mean nothing in the present state.
         oldest: u64,
     },
     /// The value of this key was read as text, but is not UTF-8.

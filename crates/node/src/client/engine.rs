@@ -1,6 +1,8 @@
 //! The sessions with the brokers, and the pure client of the `replica` crate in them.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use mqtt::{DisconnectReason, Qos};
@@ -49,6 +51,8 @@ pub(super) struct Observed {
     pub(super) contact: watch::Sender<Contact>,
     pub(super) commit_time: CommitTime,
     pub(super) renewals: Renewals,
+    /// How often the client has moved to another cluster or history.
+    pub(super) clusters_left: Arc<AtomicU64>,
 }
 
 /// The brokers and the cluster of a client.
@@ -68,6 +72,7 @@ pub(super) struct Engine {
     pub(super) timeout: Timeout,
     commit_time: CommitTime,
     renewals: Renewals,
+    pub(super) clusters_left: Arc<AtomicU64>,
     /// The round trip between voters, as the cluster's lease last told it.
     agreed_round_trip: Duration,
     /// The limit on packets that the client knows of.
@@ -110,6 +115,7 @@ impl Engine {
             timeout,
             commit_time: observed.commit_time,
             renewals: observed.renewals,
+            clusters_left: observed.clusters_left,
             agreed_round_trip: Duration::ZERO,
             told_limit: None,
             contact: observed.contact,
@@ -274,6 +280,10 @@ impl Engine {
                         .insert(facts.status.node.clone(), (**facts).clone());
                     false
                 });
+                true
+            }
+            ClientEvent::NewHistory => {
+                self.clusters_left.fetch_add(1, Ordering::Relaxed);
                 true
             }
             ClientEvent::Refused { topic, reason } => {

@@ -154,11 +154,10 @@ impl Client {
             };
             let (asks, asked) = mpsc::channel(ASKS);
             let (orders, ordered) = mpsc::unbounded_channel();
-            let (observed, clusters_left) = (Observed::default(), Arc::default());
+            let observed = Observed::default();
             let timeout = match node {
                 Some(socket) => {
-                    let left = Arc::clone(&clusters_left);
-                    let relay = Relay::connect(socket, target, observed.clone(), left).await?;
+                    let relay = Relay::connect(socket, target, observed.clone()).await?;
                     tokio::spawn(relay.run(asked, ordered));
                     timeout.fitted_to(observed.commit_time.get() / 2)
                 }
@@ -176,7 +175,7 @@ impl Client {
                 timeout,
                 commit_time: observed.commit_time,
                 renewals: observed.renewals,
-                clusters_left,
+                clusters_left: observed.clusters_left,
                 failover,
                 first_answer: timeout.is_overall().then(|| FirstAnswer::due(timeout)),
                 spare_ranges: Arc::new(Semaphore::new(SPARE_RANGES)),

@@ -5,13 +5,12 @@
 //! node's last cluster, since in any other the number of a lease means another lease.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use raft::Time;
 use replica::local::{Call, FromNode, NodeState, Reply, ToNode};
-use replica::{ClusterId, KeyRing, Name, Reading, RequestError};
+use replica::{ClusterId, KeyRing, Name, Reading, RequestError, Watched};
 use tokio::net::UnixStream;
 use tokio::sync::{mpsc, oneshot};
 
@@ -20,7 +19,7 @@ use super::task::{Order, Task};
 use crate::clock;
 use crate::error::{Error, Result};
 use crate::local_socket::LocalSocket;
-use crate::state::command::Ask;
+use crate::state::command::{Ask, REPLACED};
 
 /// How long after a request's deadline the node's reply is waited for, which knows the better reason.
 const REPLY_MARGIN: Duration = Duration::from_millis(50);
@@ -30,7 +29,6 @@ pub(super) struct Relay {
     target: Target,
     observed: Observed,
     cluster_id: Option<ClusterId>,
-    clusters_left: Arc<AtomicU64>,
     last_id: u64,
     pending: BTreeMap<u64, Pending>,
 }
@@ -53,7 +51,6 @@ impl Relay {
         socket: UnixStream,
         target: Target,
         observed: Observed,
-        clusters_left: Arc<AtomicU64>,
     ) -> Result<Relay> {
         let timeout = target.timeout;
         let mut relay = Relay {
@@ -61,7 +58,6 @@ impl Relay {
             target,
             observed,
             cluster_id: None,
-            clusters_left,
             last_id: 0,
             pending: BTreeMap::new(),
         };
@@ -115,7 +111,10 @@ impl Relay {
     }
 
     fn on_ask(&mut self, ask: Ask) {
-        self.cancel_dropped_watches();
+        self.cancel_watches(oneshot::Sender::is_closed);
+        let Some(ask) = ask.admit(&self.observed.clusters_left) else {
+            return;
+        };
         match ask {
             Ask::Request {
                 operation, answer, ..
@@ -154,13 +153,16 @@ impl Relay {
         self.pending.insert(id, Pending { caller, deadline });
     }
 
-    fn cancel_dropped_watches(&mut self) {
-        let is_dropped = |_: &u64, call: &mut Pending| match &call.caller {
-            Caller::Kv(Ask::Watch { answer, .. }) => answer.is_closed(),
+    fn cancel_watches(&mut self, is_over: impl Fn(&oneshot::Sender<Watched>) -> bool) {
+        let is_over = |_: &u64, call: &mut Pending| match &call.caller {
+            Caller::Kv(Ask::Watch { answer, .. }) => is_over(answer),
             _ => false,
         };
-        for (id, _) in self.pending.extract_if(.., is_dropped) {
+        for (id, call) in self.pending.extract_if(.., is_over) {
             self.socket.queue(&ToNode { id, call: None });
+            if let Caller::Kv(Ask::Watch { answer, .. }) = call.caller {
+                let _ = answer.send(REPLACED);
+            }
         }
     }
 
@@ -184,8 +186,14 @@ impl Relay {
 
     fn on_state(&mut self, state: NodeState) {
         self.cluster_id = state.cluster_id.map(ClusterId);
-        self.clusters_left
-            .store(state.clusters_left, Ordering::Relaxed);
+        if self
+            .observed
+            .clusters_left
+            .swap(state.clusters_left, Ordering::Relaxed)
+            != state.clusters_left
+        {
+            self.cancel_watches(|_| true);
+        }
         self.observed.commit_time.set(state.commit_time);
         self.observed.contact.send_modify(|contact| {
             contact.connected = state.connected;
@@ -219,8 +227,7 @@ impl Relay {
             engine.expect_cluster(id);
         }
         let asks = self.pending.into_values().filter_map(Pending::repeated);
-        let clusters_left = self.clusters_left.load(Ordering::Relaxed);
-        Ok(Task::after_relay(engine, clusters_left, asks, order))
+        Ok(Task::after_relay(engine, asks, order))
     }
 }
 

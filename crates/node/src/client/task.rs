@@ -37,8 +37,6 @@ pub(super) enum Order {
 
 pub(super) struct Task {
     engine: Engine,
-    /// How many clusters the node had left that the client went through before.
-    clusters_left: u64,
     last_token: u64,
     answers: BTreeMap<Token, oneshot::Sender<std::result::Result<Done, RequestError>>>,
     watchers: Watchers,
@@ -49,7 +47,6 @@ impl Task {
     pub(super) fn new(engine: Engine) -> Task {
         Task {
             engine,
-            clusters_left: 0,
             last_token: 0,
             answers: BTreeMap::new(),
             watchers: Watchers::default(),
@@ -60,14 +57,10 @@ impl Task {
     /// A task that takes over the open questions of a client that went through a node.
     pub(super) fn after_relay(
         engine: Engine,
-        clusters_left: u64,
         asks: impl Iterator<Item = Ask>,
         order: Option<Order>,
     ) -> Task {
-        let mut task = Task {
-            clusters_left,
-            ..Task::new(engine)
-        };
+        let mut task = Task::new(engine);
         let inputs: Vec<ClientInput> = asks.flat_map(|ask| task.take(ask)).collect();
         let mut effects = task.engine.step(inputs);
         effects.extend(order.and_then(|order| task.obey(order)).unwrap_or_default());
@@ -135,15 +128,10 @@ impl Task {
     fn take(&mut self, ask: Ask) -> Vec<ClientInput> {
         self.last_token += 1;
         let token = Token(self.last_token);
+        let Some(ask) = ask.admit(&self.engine.clusters_left) else {
+            return Vec::new();
+        };
         match ask {
-            Ask::Request {
-                cluster: Some(cluster),
-                answer,
-                ..
-            } if cluster != self.clusters_left => {
-                let _ = answer.send(Err(RequestError::NoSuchLease));
-                Vec::new()
-            }
             Ask::Request {
                 operation,
                 timeout,
@@ -161,6 +149,7 @@ impl Task {
                 range,
                 from,
                 answer,
+                ..
             } => {
                 let gone = self.watchers.add(token, answer).into_iter();
                 let watch = ClientInput::Watch { token, range, from };

@@ -145,6 +145,8 @@ async fn reply_to(call: Call, node: &RaftNode) -> Option<Reply> {
             let ask = Ask::Watch {
                 range,
                 from,
+                // The client checks this when it learns of a change.
+                cluster: None,
                 answer,
             };
             node.kv().forward(ask).await.ok()?;

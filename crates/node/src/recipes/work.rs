@@ -191,13 +191,16 @@ impl Work {
     }
 
     async fn look(&mut self) -> Result<u64> {
-        let list = self.kv.list(self.range.clone()).await?;
+        let (list, watch) = self
+            .kv
+            .read_and_watch(replica::RangeRequest::all(self.range.clone()))
+            .await?;
         self.members.clear();
         // Who came and went meanwhile is not told any more.
         self.is_changed = true;
         list.pairs.iter().for_each(|pair| self.add(pair));
         // Keys of several answers may be of several moments: what came between is told again.
-        self.watch = Some(self.kv.watch(self.range.clone(), list.revision + 1));
+        self.watch = Some(watch);
         Ok(list.revision)
     }
 

@@ -185,6 +185,7 @@ impl Driver {
         // Told to stop, it does; its cluster ends when it is started again.
         let successor = self.state.successor.filter(|_| !self.state.stopping);
         if successor.is_some() {
+            self.shared.clusters_left.fetch_add(1, Ordering::Relaxed);
             self.state.watchers.end();
         }
         let successor = successor.map(|other| {
@@ -650,38 +651,38 @@ impl Driver {
         Ok(())
     }
 
-    fn take_command(&mut self, command: Command) {
-        let input = match command {
-            Command::Ask(Ask::Watch {
+    fn take_ask(&mut self, ask: Ask) {
+        self.state.last_token += 1;
+        let token = Token(self.state.last_token);
+        match ask.admit(&self.shared.clusters_left) {
+            Some(Ask::Watch {
                 range,
                 from,
                 answer,
+                ..
             }) => {
-                self.state.last_token += 1;
-                let token = Token(self.state.last_token);
                 let gone = self.state.watchers.add(token, answer).into_iter();
                 self.state.inputs.extend(gone.map(Input::Unwatch));
-                Input::Watch { token, range, from }
+                self.state.inputs.push(Input::Watch { token, range, from });
             }
-            Command::Ask(Ask::Request {
-                cluster: Some(cluster),
-                answer,
-                ..
-            }) if cluster != self.shared.clusters_left.load(Ordering::Relaxed) => {
-                let _ = answer.send(Err(RequestError::NoSuchLease));
-                return;
-            }
-            Command::Ask(Ask::Request {
+            Some(Ask::Request {
                 operation,
                 timeout,
                 answer,
                 ..
             }) => {
-                self.state.last_token += 1;
-                let token = Token(self.state.last_token);
                 self.state.answers.insert(token, answer);
-                Input::request(token, operation, timeout)
+                self.state
+                    .inputs
+                    .push(Input::request(token, operation, timeout));
             }
+            None => {}
+        }
+    }
+
+    fn take_command(&mut self, command: Command) {
+        let input = match command {
+            Command::Ask(ask) => return self.take_ask(ask),
             Command::Task(task, ends) => {
                 self.state.last_token += 1;
                 let token = Token(self.state.last_token);

@@ -2,7 +2,6 @@
 //! the tasks spawned that run it.
 
 use std::path::PathBuf;
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 
 use integrations::{Copies, HomeAssistant, Legacy};
@@ -422,8 +421,6 @@ impl NodeBuilder {
                     "this cluster was empty and has ended: joining the cluster of {other}, with a new node id"
                 ));
             }
-            let left = &handles.shared.clusters_left;
-            left.fetch_add(1, Ordering::Relaxed);
             give_up(data_dir, key).await?;
             begun = self
                 .begin(handles.shared.changed(), Some((key, bequest)))

@@ -82,11 +82,12 @@ impl Feed {
 
     async fn read(&mut self) -> Result<()> {
         let ranges = self.prefixes.clone().map(KeyRange::Prefix);
-        let [queue, records, drains] = ranges.clone().map(|range| self.kv.list(range));
-        let lists: [_; 3] = tokio::try_join!(queue, records, drains)?.into();
+        let [queue, records, drains] =
+            ranges.map(|range| self.kv.read_and_watch(replica::RangeRequest::all(range)));
+        let (queue, records, drains) = tokio::try_join!(queue, records, drains)?;
+        let lists = [queue.0, records.0, drains.0];
         self.queue_revision = lists[0].revision;
-        let watch = |at: usize| self.kv.watch(ranges[at].clone(), lists[at].revision + 1);
-        self.source = Ok(std::array::from_fn(watch));
+        self.source = Ok([queue.1, records.1, drains.1]);
         for (prefix, list) in self.prefixes.iter().zip(lists) {
             self.keys.replace(prefix, list.pairs);
         }

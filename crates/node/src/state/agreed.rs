@@ -30,13 +30,12 @@ impl AgreedMembers {
     /// See [`Kv::get`].
     pub async fn watch(kv: &Kv) -> Result<(AgreedMembers, AgreedChanges)> {
         let nodes = KeyRange::Prefix(replica::NODES.into());
-        let list = kv.list(nodes.clone()).await?;
+        let (list, watch) = kv.read_and_watch(replica::RangeRequest::all(nodes)).await?;
         let read = |pair: &replica::KeyValue| AgreedNode::read(&pair.key, &pair.value);
         let members = AgreedMembers {
             revision: list.revision,
             nodes: list.pairs.iter().filter_map(read).collect(),
         };
-        let watch = kv.watch(nodes, list.revision + 1);
         Ok((members, AgreedChanges { watch }))
     }
 }

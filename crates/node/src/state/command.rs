@@ -1,5 +1,6 @@
 //! Requests of handles to the task behind them: a node's driver, or a client's task.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -18,7 +19,7 @@ pub(crate) enum Ask {
     Request {
         operation: Operation,
         timeout: Duration,
-        /// Only while the node has left so many clusters for another one; `None`: in any.
+        /// The value of `clusters_left` for which the request is valid; `None`: any.
         cluster: Option<u64>,
         /// For a session's keep-alive.
         slot: Option<RenewalSlot>,
@@ -27,9 +28,29 @@ pub(crate) enum Ask {
     Watch {
         range: KeyRange,
         from: Cursor,
+        cluster: Option<u64>,
         answer: oneshot::Sender<Watched>,
     },
 }
+
+impl Ask {
+    /// Passes the request on, unless its handle belongs to a cluster or history that the node or client has left. Revisions
+    /// and leases mean something else in the present one.
+    pub(crate) fn admit(self, clusters_left: &AtomicU64) -> Option<Ask> {
+        let (Ask::Request { cluster, .. } | Ask::Watch { cluster, .. }) = &self;
+        if cluster.is_none_or(|cluster| cluster == clusters_left.load(Ordering::Relaxed)) {
+            return Some(self);
+        }
+        match self {
+            Ask::Request { answer, .. } => drop(answer.send(Err(RequestError::NoSuchLease))),
+            Ask::Watch { answer, .. } => drop(answer.send(REPLACED)),
+        }
+        None
+    }
+}
+
+/// The answer to a watch whose state was replaced by that of another cluster or history.
+pub(crate) const REPLACED: Watched = Watched::Compacted { oldest: 0 };
 
 /// A command of a handle to a node.
 #[derive(Debug)]

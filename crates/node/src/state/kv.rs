@@ -71,7 +71,7 @@ pub struct Kv {
     /// The failover time of its node or client.
     pub(crate) failover: Option<Failover>,
     first_answer: Option<FirstAnswer>,
-    /// How many clusters its node has left for another one. A client without a node has one cluster.
+    /// How often its node or client has moved to another cluster or history.
     clusters_left: Option<Arc<AtomicU64>>,
     /// Requests are made only while the node has left exactly so many clusters.
     cluster: Option<u64>,
@@ -131,12 +131,13 @@ impl Asks {
         sent.then_some(()).ok_or(Error::Closed)
     }
 
-    async fn watch(self, range: KeyRange, from: Cursor) -> Result<Watched> {
+    async fn watch(self, range: KeyRange, from: Cursor, cluster: Option<u64>) -> Result<Watched> {
         range.check_size()?;
         let (answer, answered) = oneshot::channel();
         self.send(Ask::Watch {
             range,
             from,
+            cluster,
             answer,
         })
         .await?;
@@ -231,6 +232,20 @@ impl Kv {
             cluster: left.map(|left| left.load(Ordering::Relaxed)),
             ..self.clone()
         }
+    }
+
+    /// Like [`Kv::in_this_cluster`], but a handle that is tied to an earlier cluster stays so.
+    pub(crate) fn pinned(&self) -> Kv {
+        match self.cluster {
+            Some(_) => self.clone(),
+            None => self.in_this_cluster(),
+        }
+    }
+
+    /// Whether this handle is tied to a cluster or history that its node or client has left.
+    pub(crate) fn is_outdated(&self) -> bool {
+        let both = self.cluster.zip(self.clusters_left.as_ref());
+        both.is_some_and(|(cluster, left)| cluster != left.load(Ordering::Relaxed))
     }
 
     pub(crate) fn with_first_answer(self, first_answer: Option<FirstAnswer>) -> Kv {
@@ -456,8 +471,28 @@ impl Kv {
         self.all_pages(RangeRequest::all(range)).await
     }
 
-    /// Asks until there is no more. The revision is that of the first page.
-    pub(crate) async fn all_pages(&self, mut request: RangeRequest) -> Result<RangeReading> {
+    /// Reads all pages. The revision is that of the first.
+    pub(crate) async fn all_pages(&self, request: RangeRequest) -> Result<RangeReading> {
+        Ok(self.read_and_watch(request).await?.0)
+    }
+
+    /// Reads all pages from one cluster, and returns a watch that continues from the first page in the same cluster.
+    pub(crate) async fn read_and_watch(
+        &self,
+        request: RangeRequest,
+    ) -> Result<(RangeReading, Watch)> {
+        loop {
+            let kv = self.pinned();
+            let reading = match kv.read_pages(request.clone()).await {
+                Err(Error::NoSuchLease) if kv.is_outdated() && !self.is_outdated() => continue,
+                reading => reading?,
+            };
+            let watch = kv.watch(request.range, reading.revision + 1);
+            return Ok((reading, watch));
+        }
+    }
+
+    async fn read_pages(&self, mut request: RangeRequest) -> Result<RangeReading> {
         let mut all = self.range(request.clone()).await?;
         while all.more
             && let Some(last) = all.pairs.last()
@@ -471,9 +506,11 @@ impl Kv {
     }
 
     /// Watches a range for changes, beginning with revision `from`.
+    ///
+    /// A revision has no meaning in another cluster. [`Kv::list_and_watch`] makes sure that both use the same one.
     pub fn watch(&self, range: KeyRange, from: u64) -> Watch {
         Watch {
-            kv: self.clone(),
+            kv: self.pinned(),
             range,
             cursor: Cursor::from(from),
             events: VecDeque::new(),
@@ -494,8 +531,8 @@ impl Kv {
     /// # Errors
     /// See [`Kv::get`].
     pub async fn list_and_watch(&self, range: KeyRange) -> Result<(Vec<KeyValue>, Watch)> {
-        let list = self.list(range.clone()).await?;
-        Ok((list.pairs, self.watch(range, list.revision + 1)))
+        let (list, watch) = self.read_and_watch(RangeRequest::all(range)).await?;
+        Ok((list.pairs, watch))
     }
 
     // Leases. [`Session`](crate::Session) is a lease that keeps itself alive.
@@ -565,6 +602,7 @@ impl Kv {
 
     pub(crate) async fn request(&self, operation: Operation) -> Result<Done> {
         let (answer, answered) = oneshot::channel();
+        let is_write = matches!(operation, Operation::Write(_));
         let ask = Ask::Request {
             operation,
             timeout: self.time_left(),
@@ -574,6 +612,9 @@ impl Kv {
         };
         self.asks.send(ask).await?;
         let result = answered.await.map_err(|_| Error::Closed)?;
+        if !is_write && result.is_ok() && self.is_outdated() {
+            return Err(Error::NoSuchLease);
+        }
         if let (Ok(_), Some(first)) = (&result, &self.first_answer) {
             first.came.store(true, Ordering::Relaxed);
         }
@@ -621,9 +662,9 @@ impl Watch {
     /// Waits for the next change. This method is cancel safe.
     ///
     /// # Errors
-    /// [`Error::Compacted`] if the watch has fallen behind by more than 10,000 changes or 4 MiB. [`Error::Closed`] once
-    /// the node or client has stopped. [`Error::Refused`] on a witness, beyond 16,384 watches on one node, and beyond
-    /// 256 ranges on one client.
+    /// [`Error::Compacted`] if the watch has fallen behind by more than 10,000 changes or 4 MiB, and after a take-over,
+    /// a restore or a move to another cluster. [`Error::Closed`] once the node or client has stopped.
+    /// [`Error::Refused`] on a witness, beyond 16,384 watches on one node, and beyond 256 ranges on one client.
     pub async fn next(&mut self) -> Result<KeyEvent> {
         poll_fn(|cx| self.poll_event(cx)).await
     }
@@ -661,7 +702,7 @@ impl Watch {
     fn poll_fetch(&mut self, cx: &mut Context<'_>) -> Poll<Result<()>> {
         let fetch = self.fetch.get_or_insert_with(|| {
             let (asks, range) = (self.kv.asks.clone(), self.range.clone());
-            Fetch(Box::pin(asks.watch(range, self.cursor)))
+            Fetch(Box::pin(asks.watch(range, self.cursor, self.kv.cluster)))
         });
         let watched = ready!(fetch.0.as_mut().poll(cx));
         self.fetch = None;

@@ -48,7 +48,7 @@ impl Watchers {
     /// The state ends in favour of another one, which everybody has to read anew.
     pub(crate) fn end(&mut self) {
         for (_, answer) in std::mem::take(&mut self.answers) {
-            let _ = answer.send(Watched::Compacted { oldest: 0 });
+            let _ = answer.send(super::command::REPLACED);
         }
     }
 

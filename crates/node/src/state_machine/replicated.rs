@@ -30,11 +30,31 @@ pub struct Replicated<M> {
     storage: Arc<Storage>,
     requests: mpsc::Sender<Request>,
     shared: watch::Receiver<Shared<M>>,
-    /// The revision at which `changed` last returned.
-    seen: u64,
+    /// The position at which `changed` last returned.
+    seen: Position,
     timeout: Option<Duration>,
     /// Aborts the task when it is dropped.
     task: Arc<JoinSet<()>>,
+}
+
+/// How far a copy has come. Revisions of different loads may be from different histories.
+#[derive(Clone)]
+struct Position {
+    source: Arc<Storage>,
+    revision: u64,
+}
+
+impl Position {
+    fn of<M>(shared: &Shared<M>) -> Position {
+        Position {
+            source: Arc::clone(&shared.source),
+            revision: shared.core.progress.revision,
+        }
+    }
+
+    fn is_same_load<M>(&self, shared: &Shared<M>) -> bool {
+        Arc::ptr_eq(&self.source, &shared.source)
+    }
 }
 
 impl<M: StateMachine> Replicated<M> {
@@ -54,7 +74,7 @@ impl<M: StateMachine> Replicated<M> {
         let id = u64::from_le_bytes(random()?);
         let (requests, queue) = mpsc::channel(QUEUE);
         let (shared, run) = Task::start(Arc::clone(&storage), id, queue).await?;
-        let seen = shared.borrow().core.progress.revision;
+        let seen = Position::of(&shared.borrow());
         let mut task = JoinSet::new();
         task.spawn(run);
         Ok(Replicated {
@@ -128,31 +148,40 @@ impl<M: StateMachine> Replicated<M> {
     /// # Errors
     /// [`Error::TimedOut`] if no leader answers in time, and the errors of [`read_local`](Self::read_local).
     pub async fn read<T>(&self, read: impl FnOnce(&M) -> T) -> Result<T> {
-        let catch_up = async {
-            self.read_local(|_| ())?;
-            let head = loop {
-                match self.storage.head().await {
-                    Err(error) if error.is_transient() => sleep(RETRY_DELAY).await,
-                    result => break result?,
-                }
-            };
-            let is_current = |shared: &Shared<M>| {
-                !shared.reloading && shared.core.progress.revision >= head.revision
-            };
-            self.when(|shared| is_current(shared).then_some(())).await
-        };
         let limit = self.timeout();
-        timeout(limit, catch_up)
+        timeout(limit, self.catch_up())
             .await
             .map_err(|_| Error::TimedOut(limit))??;
         self.read_local(read)
     }
 
+    /// Waits until the copy has every batch that the cluster had at the call, and none that the cluster has lost.
+    async fn catch_up(&self) -> Result<()> {
+        loop {
+            let start = self.when(|shared| Some(Position::of(shared))).await?;
+            match start.source.head().await {
+                Ok(head) if head.revision >= start.revision => {
+                    let is_current =
+                        |shared: &Shared<M>| shared.core.progress.revision >= head.revision;
+                    let has_ended = |shared: &Shared<M>| {
+                        (is_current(shared) || !start.is_same_load(shared))
+                            .then(|| is_current(shared))
+                    };
+                    if self.when(has_ended).await? {
+                        return Ok(());
+                    }
+                }
+                Err(error) if !error.is_transient() => return Err(error),
+                _ => sleep(RETRY_DELAY).await,
+            }
+        }
+    }
+
     /// Reads this process's copy at once, even without a connection.
     ///
     /// The copy includes every command for which [`submit`](Self::submit) has returned an output through this handle or
-    /// its clones. It may lack recent commands of other processes. The closure has the same restrictions as in
-    /// [`read`](Self::read).
+    /// its clones. It may lack recent commands of other processes. After a take-over or a restore, it keeps the old
+    /// state until it has been reloaded. The closure has the same restrictions as in [`read`](Self::read).
     ///
     /// # Errors
     /// [`Error::StateMachine`] if this copy has stopped, and [`Error::Closed`] if its node or client was shut down.
@@ -164,7 +193,8 @@ impl<M: StateMachine> Replicated<M> {
         }
     }
 
-    /// Waits until this copy has applied commands since this handle was opened or this method last returned.
+    /// Waits until this copy has applied commands or was reloaded, since this handle was opened or this method last
+    /// returned.
     ///
     /// Several commands can result in one notification. There is no timeout, and the method is cancel safe.
     ///
@@ -182,7 +212,9 @@ impl<M: StateMachine> Replicated<M> {
     /// As [`read_local`](Self::read_local).
     pub async fn changed(&mut self) -> Result<()> {
         let newer = |shared: &Shared<M>| {
-            Some(shared.core.progress.revision).filter(|now| *now != self.seen)
+            let is_same = self.seen.is_same_load(shared)
+                && self.seen.revision == shared.core.progress.revision;
+            (!is_same).then(|| Position::of(shared))
         };
         self.seen = self.when(newer).await?;
         Ok(())
@@ -201,7 +233,7 @@ impl<M: StateMachine> Replicated<M> {
             .await
     }
 
-    /// Waits until `check` returns something, or until the task has ended.
+    /// Waits until `check` returns something for a copy that is not being reloaded, or until the task has ended.
     async fn when<T>(&self, mut check: impl FnMut(&Shared<M>) -> Option<T>) -> Result<T> {
         let mut changes = self.shared.clone();
         loop {
@@ -210,7 +242,9 @@ impl<M: StateMachine> Replicated<M> {
                 if let Some(error) = &shared.stopped {
                     return Err(copy_error(error));
                 }
-                if let Some(found) = check(&shared) {
+                if !shared.reloading
+                    && let Some(found) = check(&shared)
+                {
                     return Ok(found);
                 }
             }
@@ -229,7 +263,7 @@ impl<M> Clone for Replicated<M> {
             storage: Arc::clone(&self.storage),
             requests: self.requests.clone(),
             shared: self.shared.clone(),
-            seen: self.seen,
+            seen: self.seen.clone(),
             timeout: self.timeout,
             task: Arc::clone(&self.task),
         }

@@ -212,6 +212,14 @@ impl<M: StateMachine> Core<M> {
         }
     }
 
+    /// Gives a batch this copy's digests. The copy that made it may have been from another history.
+    pub(super) fn restamp(&self, batch: &Batch) -> Batch {
+        Batch {
+            since: batch.since.min(self.progress.revision),
+            ..self.batch(batch.number, batch.commands.clone())
+        }
+    }
+
     /// Applies the next batch of the log.
     pub(super) fn apply(&mut self, revision: u64, bytes: &[u8]) -> Result<(), Fault> {
         let damaged = |_| Fault::Damaged("a log entry cannot be decoded");

@@ -30,6 +30,7 @@ const CHUNK_SIZE: usize = 60 << 10;
 /// How long a process that dies while it writes a snapshot delays the next one.
 const LOCK_TTL: Duration = Duration::from_secs(3);
 
+#[derive(Clone)]
 pub(super) struct Storage {
     pub(super) kv: Kv,
     pub(super) name: String,
@@ -70,6 +71,14 @@ impl Storage {
             head: key(name, "log/head"),
             manifest: key(name, "log/manifest"),
             batches: key(name, "log/batch/"),
+        }
+    }
+
+    /// The same keys, in the present cluster and history only.
+    pub(super) fn pinned(&self) -> Storage {
+        Storage {
+            kv: self.kv.pinned(),
+            ..self.clone()
         }
     }
 

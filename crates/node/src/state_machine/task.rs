@@ -30,6 +30,8 @@ const COMMAND_OVERHEAD: usize = 3;
 /// What the task shares with the handles.
 pub(super) struct Shared<M> {
     pub(super) core: Core<M>,
+    /// Reaches only the cluster and history that `core` was loaded from. Each reload makes a new one.
+    pub(super) source: Arc<Storage>,
     /// The watch was interrupted, so `core` may be from a history that the cluster no longer has.
     pub(super) reloading: bool,
     pub(super) stopped: Option<Arc<Error>>,
@@ -59,9 +61,10 @@ impl<M: StateMachine> Task<M> {
         id: u64,
         requests: mpsc::Receiver<Request>,
     ) -> Result<(watch::Receiver<Shared<M>>, impl Future<Output = ()> + Send)> {
-        let (core, log) = load(&storage, id).await?;
+        let (source, core, log) = load(&storage, id).await?;
         let (shared, receiver) = watch::channel(Shared {
             core,
+            source,
             reloading: false,
             stopped: None,
         });
@@ -120,14 +123,17 @@ impl<M: StateMachine> Task<M> {
 
     async fn reload(&self) -> Result<Watch> {
         self.shared.send_modify(|shared| shared.reloading = true);
-        let (core, log) = loop {
+        let (source, core, log) = loop {
             match load(&self.storage, self.id).await {
-                Err(error) if error.is_transient() => sleep(RETRY_DELAY).await,
+                Err(error) if error.is_transient() && !self.storage.kv.is_outdated() => {
+                    sleep(RETRY_DELAY).await
+                }
                 result => break result?,
             }
         };
         self.shared.send_replace(Shared {
             core,
+            source,
             reloading: false,
             stopped: None,
         });
@@ -230,14 +236,20 @@ impl<M: StateMachine> Task<M> {
     async fn keep_appending(&self, batch: &Batch) -> Error {
         let mut may_be_stored = false;
         loop {
-            match self.storage.append(batch).await {
+            let mut shared = self.shared.subscribe();
+            let (source, batch) = match shared.wait_for(|shared| !shared.reloading).await {
+                Ok(shared) => (Arc::clone(&shared.source), shared.core.restamp(batch)),
+                Err(_) => return Error::Closed,
+            };
+            match source.append(&batch).await {
                 Ok(()) => {
                     may_be_stored = true;
                     // A follower learns of a commit with the leader's next message, which a read makes it send now.
                     yield_now().await;
                     let _ = self.storage.head().await;
                     // Only a cluster that has lost the batch needs it again.
-                    sleep(self.storage.kv.timeout()).await;
+                    let reloaded = shared.wait_for(|shared| !Arc::ptr_eq(&shared.source, &source));
+                    let _ = timeout(self.storage.kv.timeout(), reloaded).await;
                 }
                 Err(error) if !error.is_transient() && !may_be_stored => return error,
                 Err(error) => {
@@ -310,13 +322,19 @@ impl Request {
 ///
 /// The batches after the snapshot have two sources. Their keys last until the next trim, which busy writers can reach
 /// before every listing ends. A watch still sees trimmed batches, but only recent ones. Attempts alternate between them.
-async fn load<M: StateMachine>(storage: &Storage, id: u64) -> Result<(Core<M>, Watch)> {
+async fn load<M: StateMachine>(
+    storage: &Storage,
+    id: u64,
+) -> Result<(Arc<Storage>, Core<M>, Watch)> {
     let mut prefer_watch = false;
     loop {
-        if let Some(loaded) = try_load(storage, id, prefer_watch).await? {
-            return Ok(loaded);
+        let source = Arc::new(storage.pinned());
+        match try_load(&source, id, prefer_watch).await {
+            _ if source.kv.is_outdated() && !storage.kv.is_outdated() => {}
+            Ok(Some((core, log))) => return Ok((source, core, log)),
+            Ok(None) => prefer_watch = !prefer_watch,
+            Err(error) => return Err(error),
         }
-        prefer_watch = !prefer_watch;
     }
 }
 

@@ -5,9 +5,10 @@
 //! vote, and is not listed as present.
 //!
 //! `requests.rs` retries requests until their deadline. `watches.rs` and `feed.rs` receive the
-//! changes of watched keys.
+//! changes of watched keys. `lineage.rs` notices when the cluster's state has been replaced.
 
 mod feed;
+mod lineage;
 pub(crate) mod requests;
 pub(crate) mod watches;
 
@@ -23,6 +24,7 @@ use crate::channel::link::{Link, Session};
 use crate::channel::refused::Refused;
 use crate::client::requests::{RequestError, Requests, Token, older_leader};
 use crate::client::watches::ClientWatches;
+use crate::formation::evidence::ClusterHint;
 use crate::name::Name;
 use crate::state::{Cursor, KeyRange, Watched};
 use crate::topic::{Topic, Topics};
@@ -156,6 +158,8 @@ pub enum ClientEffect {
 /// Something worth telling.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ClientEvent {
+    /// The state was replaced by a take-over or by another cluster, so earlier revisions and leases are void.
+    NewHistory,
     /// A node said how it is.
     Status(NodeStatus),
     /// A node's whole answer. [`ClientEvent::Status`] follows.
@@ -241,6 +245,7 @@ pub struct Client {
     watches: ClientWatches,
     /// The only cluster that it may join; `None`: the first that answers.
     expected: Option<ClusterId>,
+    lineage: lineage::Lineage,
     connected: bool,
     leader: Option<Name>,
     /// The term in which it last said that it leads.
@@ -276,6 +281,7 @@ impl Client {
             requests: Requests::new(client),
             watches,
             expected: None,
+            lineage: lineage::Lineage::default(),
             connected: false,
             leader: None,
             led_term: None,
@@ -290,6 +296,11 @@ impl Client {
     /// Lets it join only this cluster, in which its caller holds leases already.
     pub fn expect_cluster(&mut self, id: ClusterId) {
         self.expected = Some(id);
+    }
+
+    /// The cluster that the client has joined.
+    pub fn cluster_id(&self) -> Option<ClusterId> {
+        self.endpoint.cluster_id()
     }
 
     /// What each session with the broker needs.
@@ -444,6 +455,9 @@ impl Client {
         let hint: Option<serde_json::Value> = serde_json::from_slice(payload).ok();
         let leader = hint.as_ref().and_then(|hint| hint["leader"].as_str());
         let term = hint.as_ref().and_then(|hint| hint["term"].as_u64());
+        if let Some(hint) = &hint {
+            self.note_hint(ClusterHint::of(hint), term);
+        }
         if let Some(leader) = leader.and_then(name)
             && self.endpoint.has_joined()
         {
@@ -525,10 +539,11 @@ impl Client {
                 missing,
             });
         };
-        let id = || ClusterId::new(self.endpoint.topics.root(), Some(&formation.digest()));
-        if !self.endpoint.has_joined() && self.expected.is_none_or(|expected| expected == id()) {
+        let id = ClusterId::new(self.endpoint.topics.root(), Some(&formation.digest()));
+        if !self.endpoint.has_joined() && self.expected.is_none_or(|expected| expected == id) {
             self.endpoint.join(formation);
         }
+        self.consider_moving(id, formation, &hello);
     }
 
     fn on_status(&mut self, from: Name, status: NodeStatus) {
@@ -536,6 +551,7 @@ impl Client {
             self.requests.learn(Index(status.commit_index));
         }
         if let Some(leader) = status.leader.as_deref().and_then(name) {
+            self.note_led_term(status.term);
             self.turn_to(Some(leader));
         }
         if status.node == from.as_str() {
@@ -588,7 +604,7 @@ impl Client {
             false => self.unheard + 1,
         };
         self.asks_status = false;
-        if !self.endpoint.has_joined() {
+        if !self.endpoint.has_joined() || self.seeks_other_cluster() {
             let hello = Hello {
                 question: true,
                 holds: Holds::Nothing,

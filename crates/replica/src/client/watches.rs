@@ -282,6 +282,15 @@ impl ClientWatches {
         }
     }
 
+    /// Ends all watches, and returns the callers that were waiting.
+    pub(crate) fn end_all(&mut self) -> Vec<Token> {
+        let ids: Vec<u64> = self.followed.keys().copied().collect();
+        ids.into_iter()
+            .filter_map(|id| self.end(id))
+            .flat_map(Feed::into_callers)
+            .collect()
+    }
+
     fn refuse(&mut self, id: u64, why: &str) -> Vec<(Token, Watched)> {
         let callers = self.end(id).into_iter().flat_map(Feed::into_callers);
         let refuse = |token| (token, Watched::Refused(why.to_owned()));

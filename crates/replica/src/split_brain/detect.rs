@@ -182,6 +182,7 @@ impl SplitBrain {
         self.handshake
             .floors
             .note(report.highest_token, report.highest_term);
+        self.handshake.floors.is_of_fork |= is_fork;
         let ours = node.formation?;
         let supersedes = ours.is_recovered_from(theirs);
         let is_older_build = hello.report.is_none();

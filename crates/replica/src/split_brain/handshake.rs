@@ -368,12 +368,17 @@ impl SplitBrain {
                 self.handshake.floors.term,
             )));
         }
+        self.handshake.floors.is_of_fork &= self.handshake.floors.token > node.store.token_floor();
         let is_due = self.lacks_token_floor(node) && node.now >= self.handshake.propose_at;
         if is_due && self.may_raise_floor(node) {
             self.handshake.propose_at = node.now + PROPOSE_AGAIN;
-            self.act(Action::Propose(Write::raise_tokens(
-                self.handshake.floors.token,
-            )));
+            let Floors {
+                token, is_of_fork, ..
+            } = self.handshake.floors;
+            self.act(Action::Propose(match is_of_fork {
+                true => Write::raise_tokens_after_fork(token),
+                false => Write::raise_tokens(token),
+            }));
         }
     }
 

@@ -64,7 +64,7 @@ impl History {
     }
 
     /// Lets go of a revision and all before it.
-    fn forget(&mut self, through: u64) {
+    pub(crate) fn forget(&mut self, through: u64) {
         while let Some(event) = self
             .events
             .pop_front_if(|event| event.revision() <= through)

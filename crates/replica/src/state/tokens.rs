@@ -29,6 +29,9 @@ use crate::wire::Write;
 /// How far the revision is raised beyond the floor: the node that reported the token may have missed later ones.
 pub(crate) const MARGIN: u64 = 1 << 20;
 
+/// Precedes the number of a floor that ends a fork. Older releases parse it as the number's sign.
+const FORK_MARK: &str = "+";
+
 /// The highest floor. Above it, tokens would soon not fit a number of JavaScript.
 pub(crate) const MAX_TOKEN_FLOOR: u64 = 1 << 52;
 
@@ -94,6 +97,8 @@ impl Told {
 #[derive(Default)]
 pub(crate) struct Floors {
     pub(crate) token: u64,
+    /// Clients may know revisions of another history of this cluster.
+    pub(crate) is_of_fork: bool,
     pub(crate) term: Term,
 }
 
@@ -109,6 +114,7 @@ impl Floors {
     /// Skips the tokens that an unreachable node may have given out after `highest`, and returns the new floor. One node
     /// of a pair takes odd floors and the other even ones, so that two take-overs never rank alike.
     pub(crate) fn skip_tokens(&mut self, highest: u64, is_odd: bool) -> u64 {
+        self.is_of_fork = true;
         let floor = (self.token.max(highest) + INDEX_RAISE).next_multiple_of(2);
         self.token = (floor + u64::from(is_odd)).min(MAX_TOKEN_FLOOR);
         self.token
@@ -134,6 +140,20 @@ impl Write {
         )])
     }
 
+    /// The same after a take-over or a fork. It also ends all watches, whose positions may be from the other history.
+    pub(crate) fn raise_tokens_after_fork(floor: u64) -> Write {
+        Write::Own(vec![Action::put(
+            Bytes::from_static(TOKEN_FLOOR),
+            format!("{FORK_MARK}{floor}"),
+        )])
+    }
+
+    /// Whether this is a write of [`Write::raise_tokens_after_fork`].
+    pub(crate) fn ends_watches(&self) -> bool {
+        self.floor()
+            .is_some_and(|floor| floor.starts_with(FORK_MARK.as_bytes()))
+    }
+
     /// The leader's two writes that put all later tokens above `revision`, and end no claim: the second one puts the
     /// `floor` back. All releases that know the floor apply them alike.
     pub(crate) fn skip_revisions(
@@ -150,13 +170,15 @@ impl Write {
 
     /// The lowest revision that the state has before this write, if it is one of [`Write::raise_tokens`].
     pub(crate) fn raises_revision_to(&self) -> Option<u64> {
+        parse_floor(self.floor()?).map(|floor| floor + MARGIN)
+    }
+
+    fn floor(&self) -> Option<&Bytes> {
         let Write::Own(actions) = self else {
             return None;
         };
         match actions.as_slice() {
-            [Action::Put { key, value, .. }] if *key == TOKEN_FLOOR => {
-                parse_floor(value).map(|floor| floor + MARGIN)
-            }
+            [Action::Put { key, value, .. }] if *key == TOKEN_FLOOR => Some(value),
             _ => None,
         }
     }

@@ -315,6 +315,9 @@ impl Store {
             Ok(logged) if logged.write.is_own() => {
                 let raised = logged.write.raises_revision_to();
                 self.revision = self.revision.max(raised.unwrap_or(0));
+                if logged.write.ends_watches() {
+                    self.history.forget(self.revision);
+                }
                 self.write(logged.write, term);
                 return None;
             }

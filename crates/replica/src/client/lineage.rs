@@ -1,0 +1,96 @@
+//! Notices that the state which a client knew has been replaced, so that its revisions and leases are void.
+//!
+//! After a take-over, the leader's term has jumped. After a restore, or when a cluster without keys was replaced, the
+//! topic `leader` names another cluster. Anyone may write that topic, so it only makes the client ask the nodes.
+//!
+//! A client of a cluster with keys follows only a restored or recovered one. Otherwise it keeps waiting for its own.
+
+use raft::ClientId;
+
+use super::requests::Requests;
+use super::{Client, ClientEffect, ClientEvent};
+use crate::channel::keys::ClusterId;
+use crate::formation::evidence::ClusterHint;
+use crate::state::Watched;
+use crate::state::tokens::LEAST_TERM_RAISE;
+use crate::wire::{Ancestry, Formation, Hello};
+
+#[derive(Default)]
+pub(super) struct Lineage {
+    /// The last message on the topic `leader`.
+    hint: Option<ClusterHint>,
+    /// The client's cluster was last known to store no keys.
+    is_replaceable: bool,
+    /// The highest term in which a node has named a leader.
+    term: Option<u64>,
+}
+
+impl Lineage {
+    fn is_take_over(&self, term: u64) -> bool {
+        self.term
+            .is_some_and(|known| term.saturating_sub(known) >= LEAST_TERM_RAISE)
+    }
+}
+
+impl Client {
+    pub(super) fn note_hint(&mut self, hint: ClusterHint, term: Option<u64>) {
+        if let Some(last) = self.lineage.hint.replace(hint)
+            && self.cluster_id().and_then(|id| last.is_of(id)) == Some(true)
+        {
+            self.lineage.is_replaceable = !last.has_keys();
+        }
+        if self.seeks_other_cluster() || term.is_some_and(|term| self.lineage.is_take_over(term)) {
+            (self.asks_status, self.ask_at) = (true, self.now);
+        }
+    }
+
+    /// Whether the topic `leader` names another cluster than the client's.
+    pub(super) fn seeks_other_cluster(&self) -> bool {
+        let both = self.lineage.hint.as_ref().zip(self.cluster_id());
+        self.expected.is_none() && both.is_some_and(|(hint, own)| hint.is_of(own) == Some(false))
+    }
+
+    /// Moves to the cluster of this hello, if that has replaced the client's.
+    pub(super) fn consider_moving(&mut self, id: ClusterId, formation: &Formation, hello: &Hello) {
+        let is_hinted = self
+            .lineage
+            .hint
+            .as_ref()
+            .is_some_and(|hint| hint.is_of(id) == Some(true));
+        let leads = hello
+            .report
+            .as_ref()
+            .is_some_and(|it| it.leads && !it.is_yielding);
+        let is_successor =
+            self.lineage.is_replaceable || matches!(formation.ancestry(), Ancestry::Restored(_));
+        if !(self.seeks_other_cluster() && is_hinted && leads && is_successor) {
+            return;
+        }
+        self.begin_new_history();
+        for (token, error) in self.requests.abandon() {
+            self.effects.push(ClientEffect::Done {
+                token,
+                result: Err(error),
+            });
+        }
+        self.requests = Requests::new(ClientId(self.endpoint.nonces.draw()));
+        self.endpoint.join(formation);
+        (self.leader, self.led_term, self.lineage.term) = (None, None, None);
+    }
+
+    /// A node has named the leader of this term.
+    pub(super) fn note_led_term(&mut self, term: u64) {
+        if self.lineage.is_take_over(term) {
+            self.begin_new_history();
+        }
+        self.lineage.term = self.lineage.term.max(Some(term));
+    }
+
+    fn begin_new_history(&mut self) {
+        self.event(ClientEvent::NewHistory);
+        for token in self.watches.end_all() {
+            let watched = Watched::Compacted { oldest: 0 };
+            self.effects.push(ClientEffect::Watched { token, watched });
+        }
+    }
+}
