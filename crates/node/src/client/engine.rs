@@ -37,6 +37,7 @@ pub(super) struct Contact {
     /// Why the last session with a broker ended.
     pub(super) last_disconnect: Option<DisconnectReason>,
     pub(super) leader: Option<Name>,
+    pub(super) cluster_id: Option<ClusterId>,
     /// A frame of some node has come, perhaps only its challenge.
     pub(super) has_heard_a_node: bool,
     /// The voters that nodes wait for, by node, while the cluster is not formed.
@@ -223,9 +224,12 @@ impl Engine {
             ClientEffect::Event(event) => !self.note(event),
             ClientEffect::Done { .. } | ClientEffect::Watched { .. } => true,
         });
-        if self.contact.borrow().leader.as_ref() != self.client.leader() {
-            let leader = self.client.leader().cloned();
-            self.contact.send_modify(|contact| contact.leader = leader);
+        if self.contact.borrow().leader.as_ref() != self.client.leader()
+            || self.contact.borrow().cluster_id != self.client.cluster_id()
+        {
+            let known = (self.client.leader().cloned(), self.client.cluster_id());
+            self.contact
+                .send_modify(|contact| (contact.leader, contact.cluster_id) = known);
         }
         effects
     }

@@ -43,6 +43,14 @@ impl Surveyor {
 }
 
 impl Client {
+    /// Whether a data directory holds a cluster other than the one that has answered this client, if any has. This blocks.
+    #[doc(hidden)]
+    pub fn is_foreign_data_dir(&self, data_dir: &std::path::Path) -> bool {
+        let root = self.surveyor.empty().root();
+        let stored = crate::files::archive::peek(data_dir).map(|state| state.cluster_id(&root));
+        stored.is_some() && stored != self.contact.borrow().cluster_id
+    }
+
     /// Reads the statuses that the brokers retain: those of this cluster, and if none of its nodes is online, those of
     /// all clusters. [`Survey::cause`] then names a wrong cluster name, prefix or cluster key. What a broker does not
     /// hand out within a moment is missing.

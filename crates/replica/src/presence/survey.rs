@@ -77,9 +77,15 @@ impl Survey {
         format!("{}/{}/nodes/+/status", self.own.prefix, self.own.cluster)
     }
 
+    /// The common start of the topics of the process's own cluster.
+    pub fn root(&self) -> String {
+        let topics = Topics::new(&self.own.prefix, &self.own.cluster);
+        topics.map(|it| it.root().to_owned()).unwrap_or_default()
+    }
+
     /// The topic `leader` of the process's own cluster.
     pub fn leader_topic(&self) -> String {
-        format!("{}/{}/leader", self.own.prefix, self.own.cluster)
+        format!("{}/leader", self.root())
     }
 
     /// The filters for those of all clusters: a prefix has up to three levels.

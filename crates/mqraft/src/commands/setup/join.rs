@@ -1,6 +1,7 @@
 //! `mqraft join`.
 
 use std::io::{self, IsTerminal};
+use std::path::Path;
 
 use clap::Args;
 use raft_over_mqtt::DisconnectReason::{ConnectTimeout, Unreachable};
@@ -15,6 +16,7 @@ use crate::commands::init;
 use crate::commands::init::section::SectionArgs;
 use crate::commands::init::service::Copied;
 use crate::context::Context;
+use crate::escape::for_shell;
 use crate::exit::{Exit, Failure};
 use crate::settings::{self, Layer};
 use crate::status::statuses::ask_all;
@@ -142,7 +144,13 @@ async fn configure(
     if examined.has(|it| matches!(it, Finding::NameTaken)) {
         return Err(name_taken(&layer));
     }
-    must_find_cluster(&trial, machine.starts(&layer), transcript).await?;
+    must_find_cluster(
+        &trial,
+        layer.data_dir.as_deref(),
+        machine.starts(&layer),
+        transcript,
+    )
+    .await?;
     // A warning needs a clear margin, since this is one short measurement.
     let needed = recommended::failover(examined.election_timeout());
     if let Some(time) = layer.failover.filter(|time| 2 * time.0 < needed.0) {
@@ -213,9 +221,11 @@ pub(super) fn name_taken(layer: &Layer) -> Failure {
     )
 }
 
-/// Fails if the cluster has another key, or if no node answers although this one is about to wait for its vote.
+/// Fails if the cluster has another key, if the data directory holds another cluster, or if no node answers although
+/// this one is about to wait for its vote.
 async fn must_find_cluster(
     layer: &Layer,
+    data_dir: Option<&Path>,
     starts: bool,
     transcript: &mut Transcript,
 ) -> Result<(), Failure> {
@@ -227,12 +237,20 @@ async fn must_find_cluster(
     let answers = ask_all(&client).await;
     let is_forming = !client.not_formed().is_empty();
     client.clone().close().await;
+    let foreign = data_dir.filter(|dir| client.is_foreign_data_dir(dir));
     let mut failure = match answers {
         Ok(nodes) if nodes.iter().any(|it| Some(&it.node) == layer.id.as_ref()) => {
             return Err(name_taken(layer));
         }
         Err(failure) if !is_forming => failure,
-        _ => return Ok(()),
+        _ => {
+            return foreign.map_or(Ok(()), |dir| {
+                Err(old_data(
+                    dir,
+                    "another cluster, which could displace this one",
+                ))
+            });
+        }
     };
     let survey = client.survey().await;
     if let Some(node) = survey.with_other_key().first() {
@@ -246,8 +264,23 @@ async fn must_find_cluster(
     if let Some(cause) = survey.cause() {
         failure.explain(&cause);
     }
-    match starts {
-        true => Err(failure),
-        false => transcript.say(NO_NODE),
+    match foreign {
+        _ if starts => Err(failure),
+        Some(dir) => Err(old_data(
+            dir,
+            "a cluster, and no node is running that could confirm it to be this one",
+        )),
+        None => transcript.say(NO_NODE),
     }
+}
+
+fn old_data(dir: &Path, what: &str) -> Failure {
+    let dir = dir.components().as_path().display().to_string();
+    let [from, to] = [dir.clone(), format!("{dir}.old")].map(|path| for_shell(&path).to_string());
+    Failure::new(
+        Exit::Disk,
+        format!(
+            "the data directory {dir} holds {what}. To join without that data, set it aside with `mv -T {from} {to}`, and run this again"
+        ),
+    )
 }
