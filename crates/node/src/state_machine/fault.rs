@@ -54,7 +54,8 @@ pub enum Fault {
     /// The same commands gave another process a different state or different outputs.
     #[error(
         "the state or the outputs differ from those of another process within the first {commands} commands: make \
-         `apply` deterministic, and raise `VERSION` whenever you change `apply` or the state's fields"
+         `apply` deterministic, and raise `VERSION` whenever you change `apply` or the state's fields. If neither is \
+         the cause, `Replicated::repair` accepts this program's results"
     )]
     Diverged {
         /// How many commands had been applied when the difference was found.
@@ -74,4 +75,11 @@ pub enum Fault {
          with an empty state"
     )]
     Damaged(&'static str),
+    /// The log holds commands of this lower [`VERSION`](super::StateMachine::VERSION), and
+    /// [`apply_earlier`](super::StateMachine::apply_earlier) does not know its rules.
+    #[error(
+        "the log holds commands of version {0}, whose effect the present `apply` could change: implement \
+         `StateMachine::apply_earlier` for that version"
+    )]
+    EarlierVersion(u32),
 }

@@ -23,9 +23,10 @@ pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + Sync + '
 
     /// The version of the state's fields and of the behaviour of [`apply`](Self::apply).
     ///
-    /// Raise it whenever you change either. Otherwise the new program reports [`Diverged`](super::Fault::Diverged),
-    /// because its results differ from the recorded ones. A new version must still be able to deserialize the state and
-    /// the commands of earlier ones, for example with `#[serde(default)]` on a new field.
+    /// Raise it whenever you change either, and implement [`apply_earlier`](Self::apply_earlier). Without a new number,
+    /// the program replays recent commands by the new rules, and reports [`Diverged`](super::Fault::Diverged) where it
+    /// can tell. A new version must still be able to deserialize the state and the commands of earlier ones, for
+    /// example with `#[serde(default)]` on a new field.
     ///
     /// Old and new programs run side by side until a new one submits a command. From then on, old ones stop with
     /// [`NewerVersion`](super::Fault::NewerVersion).
@@ -38,7 +39,46 @@ pub trait StateMachine: Default + Serialize + DeserializeOwned + Send + Sync + '
     ///
     /// - Do not read a clock, random numbers, files or the environment. Put such values into the command.
     /// - Do not depend on the iteration order of a `HashMap` or `HashSet`. Iterate over a `BTreeMap` instead.
+    /// - Avoid float functions such as `sin`, `exp` and `powf`, whose last bits vary between platforms and Rust versions.
+    ///   Copies compare exact bits. The four basic operations and `sqrt` are safe unless the result is NaN.
     /// - Reject a bad command by returning an error as the output. A panic [stops every copy](super::Fault::Panicked).
     /// - Return quickly, because this runs on the async runtime.
     fn apply(&mut self, command: Self::Command) -> Self::Output;
+
+    /// Applies a command that was acknowledged under an earlier [`VERSION`](Self::VERSION), by the rules of that version.
+    ///
+    /// A process that opens the machine replays the commands since the last snapshot, and they must keep their effect.
+    /// The default returns `None`, which stops the copy with [`EarlierVersion`](super::Fault::EarlierVersion). If your
+    /// change does not affect old commands, or is meant to, return `Some(self.apply(command))`.
+    ///
+    /// ```
+    /// # use raft_over_mqtt::state_machine::StateMachine;
+    /// #[derive(Default, serde::Serialize, serde::Deserialize)]
+    /// struct Account(u32);
+    ///
+    /// impl Account {
+    ///     fn deposit(&mut self, amount: u32, limit: u32) -> u32 {
+    ///         self.0 += if amount <= limit { amount } else { 0 };
+    ///         self.0
+    ///     }
+    /// }
+    ///
+    /// impl StateMachine for Account {
+    ///     type Command = u32;
+    ///     type Output = u32;
+    ///     const VERSION: u32 = 2; // lowers the limit from 100
+    ///
+    ///     fn apply(&mut self, amount: u32) -> u32 {
+    ///         self.deposit(amount, 50)
+    ///     }
+    ///
+    ///     fn apply_earlier(&mut self, version: u32, amount: u32) -> Option<u32> {
+    ///         (version == 1).then(|| self.deposit(amount, 100))
+    ///     }
+    /// }
+    /// ```
+    fn apply_earlier(&mut self, version: u32, command: Self::Command) -> Option<Self::Output> {
+        let _ = (version, command);
+        None
+    }
 }

@@ -70,8 +70,9 @@
 //! | fault | cause | remedy |
 //! |---|---|---|
 //! | `UnknownCommand`, `NewerVersion` | A newer program has submitted a command. | Upgrade this program. |
+//! | `EarlierVersion` | The log holds commands of an older program. | Implement [`apply_earlier`](StateMachine::apply_earlier). |
 //! | `Panicked` | `apply` panicked. | Fix `apply`, and start the program again. |
-//! | `Diverged` | The same commands gave another process a different state or different outputs. | Make `apply` deterministic, and raise `VERSION`. |
+//! | `Diverged` | The same commands gave another process a different state or different outputs. | Make `apply` deterministic, and call [`repair`](Replicated::repair) once. |
 //! | `Serialization` | The state or an output cannot be serialized and read back. | Correct its serde attributes. |
 //! | `Damaged` | Something else changed the machine's keys. | Restore a backup, or delete all keys below `state-machine/NAME/` to start with an empty state. |
 //!
@@ -82,8 +83,9 @@
 //! # Changing a running machine
 //!
 //! To add a command, upgrade all programs before any of them submits it. If you change the state's fields or what
-//! `apply` does, also raise [`StateMachine::VERSION`]. The new program applies the commands since the last snapshot
-//! with its new `apply`.
+//! `apply` does, also raise [`StateMachine::VERSION`], and keep the old rules in [`StateMachine::apply_earlier`], so that
+//! acknowledged commands keep their effect. The new program writes a snapshot after its first command. From then on the
+//! old rules are needed only for older backups.
 //!
 //! # Limits
 //!

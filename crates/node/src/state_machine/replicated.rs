@@ -12,7 +12,7 @@ use tokio::time::{sleep, timeout};
 use super::machine::StateMachine;
 use super::rules::{decode_output, encode_command};
 use super::storage::Storage;
-use super::task::{RETRY_DELAY, Request, Shared, Task, copy_error};
+use super::task::{RETRY_DELAY, Request, Shared, Task, copy_error, repair};
 use crate::brokers::setup::{checked, random};
 use crate::error::{Error, Result};
 use crate::state::kv::Kv;
@@ -85,6 +85,20 @@ impl<M: StateMachine> Replicated<M> {
             timeout: None,
             task: Arc::new(task),
         })
+    }
+
+    /// Opens a machine that [`open`](Self::open) refuses with [`Diverged`](super::Fault::Diverged).
+    ///
+    /// This applies all stored commands without comparing digests, and stores the result as a snapshot, after which `open`
+    /// works everywhere again. No command is lost, but a process whose copy differed may have returned other outputs.
+    /// Stop the other processes first, and call this once. Calling it at every start would hide a nondeterministic `apply`.
+    ///
+    /// # Errors
+    /// As [`open`](Self::open).
+    pub async fn repair(kv: &Kv, name: &str) -> Result<Replicated<M>> {
+        checked("state machine", name)?;
+        repair::<M>(&Storage::new(kv.clone(), name)).await?;
+        Replicated::open(kv, name).await
     }
 
     /// Sets how long [`submit`](Self::submit) and [`read`](Self::read) keep trying on this handle.

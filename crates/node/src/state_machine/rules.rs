@@ -54,6 +54,10 @@ pub(super) struct Batch {
     state: Option<Mark>,
     #[n(6)]
     commands: Vec<Value>,
+    /// The submitter applied earlier commands by their own rules. Version 0.3 of the library, which lacks this field,
+    /// applied them by the submitter's.
+    #[n(7)]
+    keeps_rules: Option<bool>,
 }
 
 /// A digest, and the revision after which it was computed.
@@ -148,6 +152,13 @@ pub(super) enum Backlog {
     Full,
 }
 
+/// How a copy treats the digests of other copies.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Digests {
+    Compare,
+    Ignore,
+}
+
 /// The last measurement of the state.
 #[derive(Default)]
 struct Measured {
@@ -171,6 +182,11 @@ pub(super) struct Core<M> {
     measured: Measured,
     output_marks: Marks,
     state_marks: Marks,
+    /// The lowest version by whose rules commands are applied. See [`Core::replay`].
+    least_version: u32,
+    /// The size of the log up to the last batch that needed earlier rules.
+    earlier_until: u64,
+    pub(super) digests: Digests,
 }
 
 impl<M: StateMachine> Core<M> {
@@ -193,6 +209,9 @@ impl<M: StateMachine> Core<M> {
             measured: Measured::default(),
             output_marks: Marks::default(),
             state_marks: Marks::default(),
+            least_version: 0,
+            earlier_until: 0,
+            digests: Digests::Compare,
         };
         core.mark_outputs();
         core.measure()?;
@@ -209,6 +228,7 @@ impl<M: StateMachine> Core<M> {
             outputs: self.output_marks.0.back().copied(),
             state: self.state_marks.0.back().copied(),
             commands,
+            keeps_rules: Some(true),
         }
     }
 
@@ -218,6 +238,24 @@ impl<M: StateMachine> Core<M> {
             since: batch.since.min(self.progress.revision),
             ..self.batch(batch.number, batch.commands.clone())
         }
+    }
+
+    /// Applies all batches since the snapshot, with their revisions.
+    ///
+    /// If a machine was upgraded under version 0.3 of the library, later commands were acknowledged on top of earlier ones
+    /// that had been replayed by the new rules. That state is the one to rebuild.
+    pub(super) fn replay<'a>(
+        &mut self,
+        mut batches: impl Iterator<Item = (u64, &'a [u8])> + Clone,
+    ) -> Result<(), Fault> {
+        let decoded = batches
+            .clone()
+            .filter_map(|(_, bytes)| minicbor::decode::<Batch>(bytes).ok());
+        let versions = decoded
+            .filter(|batch| batch.keeps_rules.is_none())
+            .map(|batch| batch.version);
+        self.least_version = versions.max().unwrap_or(0);
+        batches.try_for_each(|(revision, bytes)| self.apply(revision, bytes))
     }
 
     /// Applies the next batch of the log.
@@ -264,6 +302,8 @@ impl<M: StateMachine> Core<M> {
         match log / self.manifest.size.max(MIN_LOG_SIZE) {
             // A snapshot has the version of the log.
             _ if self.is_newer_than_log() => Backlog::Short,
+            // After this snapshot, programs no longer need the earlier rules.
+            0 if self.manifest.log_bytes < self.earlier_until => Backlog::Long,
             0 => Backlog::Short,
             1 => Backlog::Long,
             _ => Backlog::Full,
@@ -293,7 +333,7 @@ impl<M: StateMachine> Core<M> {
         }
         let differs =
             self.output_marks.contradict(batch.outputs) || self.state_marks.contradict(batch.state);
-        if differs && batch.version == M::VERSION {
+        if differs && batch.version == M::VERSION && self.digests == Digests::Compare {
             return Err(self.progress.diverged());
         }
         Ok(())
@@ -301,7 +341,12 @@ impl<M: StateMachine> Core<M> {
 
     fn run(&mut self, command: &[u8]) -> Result<Value, Fault> {
         self.progress.commands += 1;
-        let output = run(&mut self.state, self.progress.commands, command)?;
+        // An old program's batch that follows a new one's is never acknowledged, so it gets the new rules.
+        let version = self.progress.version.max(self.least_version);
+        if version < M::VERSION {
+            self.earlier_until = self.progress.log_bytes;
+        }
+        let output = run(&mut self.state, version, self.progress.commands, command)?;
         let output = codec::encode(&output).map_err(bad_output)?;
         let digest = codec::digest(&output).map_err(bad_output)?;
         self.progress.outputs = codec::chain(self.progress.outputs, digest);
@@ -414,7 +459,7 @@ impl Snapshot {
     /// Tries a command on a copy of the state, and fails if the state grows.
     pub(super) fn check_growth<M: StateMachine>(&self, command: &[u8]) -> Result<(), Fault> {
         let mut state: M = codec::decode(&self.state).map_err(bad_state)?;
-        run(&mut state, self.progress.commands + 1, command)?;
+        run(&mut state, M::VERSION, self.progress.commands + 1, command)?;
         match codec::encode(&state).map_err(bad_state)?.len() > self.state.len() {
             true => Err(Fault::StateTooLarge(self.state.len())),
             false => Ok(()),
@@ -477,15 +522,25 @@ pub(super) fn to_bytes(record: &impl Encode<()>) -> Vec<u8> {
     minicbor::to_vec(record).expect("writing to a vector cannot fail")
 }
 
-fn run<M: StateMachine>(state: &mut M, number: u64, command: &[u8]) -> Result<M::Output, Fault> {
+fn run<M: StateMachine>(
+    state: &mut M,
+    version: u32,
+    number: u64,
+    command: &[u8],
+) -> Result<M::Output, Fault> {
     let command =
         codec::decode(command).map_err(|reason| Fault::UnknownCommand { number, reason })?;
-    catch_unwind(AssertUnwindSafe(|| state.apply(command))).map_err(|panic| {
+    let apply = || match version < M::VERSION {
+        true => state.apply_earlier(version, command),
+        false => Some(state.apply(command)),
+    };
+    let output = catch_unwind(AssertUnwindSafe(apply)).map_err(|panic| {
         let literal = panic.downcast_ref::<&str>().copied();
         let message = literal.or(panic.downcast_ref::<String>().map(String::as_str));
         let message = message.unwrap_or("no message").to_owned();
         Fault::Panicked { number, message }
-    })
+    })?;
+    output.ok_or(Fault::EarlierVersion(version))
 }
 
 fn bad_state(reason: String) -> Fault {

@@ -13,7 +13,7 @@ use tokio::time::{sleep, timeout};
 
 use super::fault::{Fault, MAX_COMMAND_SIZE};
 use super::machine::StateMachine;
-use super::rules::{Backlog, Batch, Core, Manifest, Outcome};
+use super::rules::{Backlog, Batch, Core, Digests, Manifest, Outcome};
 use super::storage::{Change, Storage};
 use crate::error::{Error, Result};
 use crate::state::kv::Watch;
@@ -61,7 +61,7 @@ impl<M: StateMachine> Task<M> {
         id: u64,
         requests: mpsc::Receiver<Request>,
     ) -> Result<(watch::Receiver<Shared<M>>, impl Future<Output = ()> + Send)> {
-        let (source, core, log) = load(&storage, id).await?;
+        let (source, core, log) = load(&storage, id, Digests::Compare).await?;
         let (shared, receiver) = watch::channel(Shared {
             core,
             source,
@@ -124,7 +124,7 @@ impl<M: StateMachine> Task<M> {
     async fn reload(&self) -> Result<Watch> {
         self.shared.send_modify(|shared| shared.reloading = true);
         let (source, core, log) = loop {
-            match load(&self.storage, self.id).await {
+            match load(&self.storage, self.id, Digests::Compare).await {
                 Err(error) if error.is_transient() && !self.storage.kv.is_outdated() => {
                     sleep(RETRY_DELAY).await
                 }
@@ -318,6 +318,24 @@ impl Request {
     }
 }
 
+/// Replaces the log by a snapshot of this program's results, whatever digests the log holds.
+pub(super) async fn repair<M: StateMachine>(storage: &Storage) -> Result<()> {
+    loop {
+        let (source, core, _) = load::<M>(storage, 0, Digests::Ignore).await?;
+        // The digests of earlier versions are not compared anyway.
+        let Some(last_batch) = core.last_batch.filter(|_| !core.is_newer_than_log()) else {
+            return Ok(());
+        };
+        let (previous, revision) = (core.manifest, core.progress.revision);
+        if let Some(upload) = source.begin_upload(previous).await? {
+            let (manifest, bytes) =
+                offload(storage, move || core.snapshot()?.seal::<M>(previous)).await?;
+            return upload.finish(manifest, &bytes, last_batch, revision).await;
+        }
+        sleep(SNAPSHOT_DELAY).await;
+    }
+}
+
 /// Builds a copy that has every batch stored before the call, and a watch for the batches after those.
 ///
 /// The batches after the snapshot have two sources. Their keys last until the next trim, which busy writers can reach
@@ -325,11 +343,12 @@ impl Request {
 async fn load<M: StateMachine>(
     storage: &Storage,
     id: u64,
+    digests: Digests,
 ) -> Result<(Arc<Storage>, Core<M>, Watch)> {
     let mut prefer_watch = false;
     loop {
         let source = Arc::new(storage.pinned());
-        match try_load(&source, id, prefer_watch).await {
+        match try_load(&source, id, digests, prefer_watch).await {
             _ if source.kv.is_outdated() && !storage.kv.is_outdated() => {}
             Ok(Some((core, log))) => return Ok((source, core, log)),
             Ok(None) => prefer_watch = !prefer_watch,
@@ -342,9 +361,11 @@ async fn load<M: StateMachine>(
 async fn try_load<M: StateMachine>(
     storage: &Storage,
     id: u64,
+    digests: Digests,
     prefer_watch: bool,
 ) -> Result<Option<(Core<M>, Watch)>> {
     let mut core: Core<M> = load_snapshot(storage, id).await?;
+    core.digests = digests;
     let manifest = core.manifest;
     let head = storage.head().await?;
     // A newer program must start again if the snapshot changes, which only the listing below checks.
@@ -360,10 +381,10 @@ async fn try_load<M: StateMachine>(
     }
     if core.progress.batches + batches.len() as u64 == head.batches {
         let replay = move || {
-            let applied = batches
+            let batches = batches
                 .iter()
-                .try_for_each(|batch| core.apply(batch.created, &batch.value));
-            applied.map(|()| core)
+                .map(|batch| (batch.created, &batch.value[..]));
+            core.replay(batches).map(|()| core)
         };
         return Ok(Some((
             offload(storage, replay).await?,

@@ -30,6 +30,10 @@ impl<const VERSION: u32> StateMachine for Sum<VERSION> {
     type Output = String;
     const VERSION: u32 = VERSION;
 
+    fn apply_earlier(&mut self, _: u32, command: Command) -> Option<String> {
+        Some(self.apply(command))
+    }
+
     fn apply(&mut self, command: Command) -> String {
         match command {
             Command::Add(n) => {
