@@ -254,6 +254,10 @@ pub(crate) async fn carry_out(
             }
             Answer::Nothing
         }
+        Operation::TakeOver => {
+            handles.node(on)?.raft.take_over().await?;
+            Answer::Nothing
+        }
         Operation::WillRelease => {
             if let Some(Handle::Claim(claim)) = handles.get(on) {
                 lock(&claim).iter().for_each(Claim::will_release);

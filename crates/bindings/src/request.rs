@@ -132,6 +132,8 @@ pub(crate) enum Operation {
     StepDown {
         time: Option<Millis>,
     },
+    /// Lets a node continue without those that it waits for.
+    TakeOver,
     /// Promises that a claim will be released. A candidate that has to give way then keeps it until that release.
     WillRelease,
     /// Waits until a claim is lost.

@@ -176,6 +176,8 @@ pub enum Trouble {
         /// When the majority went, in seconds since the Unix epoch, as far as is known.
         since: Option<u64>,
     },
+    /// An outage of a cluster that would be replaced by a new one, if it stored no keys.
+    KeysAtStake(Box<Trouble>),
     /// A node of a pair misses the other one, and has no permission to go on alone.
     Undecided {
         /// This node.
@@ -319,7 +321,10 @@ impl Trouble {
 
     /// Whether writes are unavailable because voters are missing.
     pub fn is_outage(&self) -> bool {
-        matches!(self, Trouble::NoQuorum { .. } | Trouble::Undecided { .. })
+        matches!(
+            self,
+            Trouble::NoQuorum { .. } | Trouble::Undecided { .. } | Trouble::KeysAtStake(_)
+        )
     }
 
     pub(crate) fn problem(&self) -> Problem {
@@ -528,6 +533,19 @@ impl Trouble {
                     "Start or reconnect {peer}. If it is off and stays off, `mqraft take-over {node}` lets {node} go on alone: docs/pair.md"
                 ),
             ),
+            Trouble::KeysAtStake(outage) => {
+                let missing = match &**outage {
+                    Trouble::NoQuorum { missing, .. } => missing.join(", "),
+                    Trouble::Undecided { peer, .. } => peer.clone(),
+                    _ => "the other nodes".to_owned(),
+                };
+                Problem::new(
+                    outage.summary(),
+                    format!(
+                        "The cluster stores keys, so it waits for {missing}. If you are sure that they are off, call {TAKE_OVER} on one node. That loses the writes which only they have"
+                    ),
+                )
+            }
             Trouble::TakesOverLater { node, peer, after } => Problem::new(
                 format!("{node} waits for {peer}"),
                 format!(

@@ -403,6 +403,8 @@ export class RaftNode extends State<NodeEvents> {
   whileLeader<T>(work: (signal: AbortSignal, token: number) => T | Promise<T>, options?: Cancel): Promise<T>;
   /** Leaves the lead to any other node for `time` milliseconds, 60,000 by default. A later call replaces the time. */
   stepDown(time?: number): Promise<void>;
+  /** Continues without the nodes that this one waits for, which must be off. Writes that only they have are lost. */
+  takeOver(): Promise<void>;
   /** Reads a key as it stands on this node: at once, and perhaps behind. */
   getStale(key: Data): Promise<Buffer | null>;
   getStale(key: Data, encoding: BufferEncoding): Promise<string | null>;

@@ -218,6 +218,11 @@ class RaftNode extends State {
     await this._ask({ op: 'stepDown', time });
   }
 
+  /** Continues without the nodes that this one waits for, which must be off. Writes that only they have are lost. */
+  async takeOver() {
+    await this._ask({ op: 'takeOver' });
+  }
+
   /** Reads a key as it stands on this node: at once, and perhaps behind. */
   async getStale(key, encoding) {
     checkEncoding(encoding);

@@ -79,6 +79,11 @@ impl RaftNode {
         self.block_on(self.as_async().step_down(time))
     }
 
+    /// Continues without the nodes that this one is waiting for, which [can lose writes](crate::RaftNode::take_over).
+    pub fn take_over(&self) -> Result<()> {
+        self.block_on(self.as_async().take_over())
+    }
+
     /// Changes this node's metric. The lowest metric is preferred as leader.
     pub fn set_metric(&self, metric: f64) -> Result<()> {
         self.block_on(self.as_async().set_metric(metric))

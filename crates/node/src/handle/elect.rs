@@ -1,11 +1,21 @@
 //! The settings for programs that only want a leader and presence.
 
+use std::time::Duration;
+
 use replica::HandOver;
 
 use crate::brokers::connection::Mqtt;
 use crate::error::{Error, Result};
 use crate::handle::builder::NodeBuilder;
 use crate::handle::node::RaftNode;
+use crate::state::command::Command;
+use crate::timeout::deadline_in;
+
+/// How long [`RaftNode::take_over`] tries, in request timeouts: the node may first have to wait for others to reconnect.
+const TAKE_OVER_TIMEOUTS: u32 = 3;
+
+/// How soon it repeats its order, on a fast link.
+const TAKE_OVER_RETRY: Duration = Duration::from_millis(500);
 
 impl RaftNode {
     /// Configures a node for leader election and presence. `broker` is a URL or an [`Mqtt`].
@@ -29,8 +39,10 @@ impl RaftNode {
     /// # What this mode trusts
     ///
     /// The broker must be a single process, neither clustered nor bridged, because it decides which nodes continue when
-    /// others are gone. Once the program stores keys, the cluster is never replaced by a new one, so it has a leader only
-    /// while a majority of its voters is running, or the survivor of a pair.
+    /// others are gone. Once the program stores keys, nodes that are [shut down](RaftNode::shutdown) pass their votes on,
+    /// but crashes need a majority of the voters, or one of two that saw the other fail. A new node waits for those keys
+    /// if the broker, a peer or this machine's default directories show them. [`take_over`](RaftNode::take_over) ends
+    /// either wait.
     ///
     /// Give all nodes the same [`failover`](NodeBuilder::failover) time, or none.
     ///
@@ -63,5 +75,35 @@ impl RaftNode {
             has_default_data_dir: true,
             ..node
         })
+    }
+
+    /// Continues without the nodes that this one is waiting for, and returns once keys can be read again.
+    ///
+    /// Call this on one node, when you know that the others are off. It works for nodes of [`elect`](RaftNode::elect) and
+    /// of a pair, and changes nothing while the cluster has a leader.
+    ///
+    /// **Writes that only the missing nodes have are lost, and a node without data starts an empty cluster.** When nodes
+    /// of `elect` return to a cluster that has continued without them, they save their state as `set-aside-N.snapshot` in
+    /// their data directories, and join it again.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::TimedOut`] if there is still no leader after three request timeouts, as when this node has no data and
+    /// a running one has. [`Error::NotYet`] while another cluster that takes precedence is online.
+    pub async fn take_over(&self) -> Result<()> {
+        let limit = self.kv().timeout().saturating_mul(TAKE_OVER_TIMEOUTS);
+        let (deadline, kv) = (
+            deadline_in(limit),
+            self.kv().with_timeout_or_longer(TAKE_OVER_RETRY),
+        );
+        loop {
+            self.send(Command::TakeOver).await?;
+            // Any user key will do.
+            match kv.read("take-over").await {
+                Err(error) if error.is_transient() && tokio::time::Instant::now() < deadline => {}
+                Err(Error::TimedOut(_)) => return Err(Error::TimedOut(limit)),
+                result => return result.map(drop),
+            }
+        }
     }
 }

@@ -500,7 +500,7 @@ impl ClusterLog {
     fn problem(&mut self, trouble: &Trouble, now: Time) {
         self.has_conflict |= is_conflict(trouble);
         let level = match trouble {
-            Trouble::NoQuorum { .. } | Trouble::Undecided { .. } => {
+            _ if trouble.is_outage() => {
                 self.has_quorum = false;
                 self.is_outage_told = true;
                 Level::ERROR
@@ -534,7 +534,7 @@ impl ClusterLog {
     fn resolved(&mut self, trouble: &Trouble, now: Time) {
         self.has_conflict &= !is_conflict(trouble);
         let message = match trouble {
-            Trouble::NoQuorum { .. } | Trouble::Undecided { .. } => {
+            _ if trouble.is_outage() => {
                 self.has_quorum = true;
                 "quorum restored; electing a leader".to_owned()
             }

@@ -726,6 +726,7 @@ impl Driver {
                 self.shared.on_keys(ring.clone());
                 Input::SetKeys(ring)
             }
+            Command::TakeOver => Input::TakeOver,
             Command::Wake(caller) => return self.state.woken_by.extend(caller),
             Command::Shutdown => {
                 self.state.stopping = true;

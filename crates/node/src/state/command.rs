@@ -71,6 +71,7 @@ pub(crate) enum Command {
     SetConfigTrouble(Option<String>),
     /// Take a step, and then answer. Sent after a change of the [`WorkMonitor`](crate::handle::work_monitor::WorkMonitor).
     Wake(Option<oneshot::Sender<()>>),
+    TakeOver,
     Shutdown,
 }
 

@@ -100,6 +100,10 @@ impl Evidence {
         self.on_disk = None;
     }
 
+    pub(crate) fn peers_with_keys(&self) -> impl Iterator<Item = &Name> {
+        self.peers_with_keys.iter()
+    }
+
     pub(super) fn has_hint(&self) -> bool {
         self.hint.is_some()
     }

@@ -9,6 +9,7 @@ use super::split_brain::situation;
 use crate::channel::endpoint::{Endpoint, Publish};
 use crate::channel::keys::Nonces;
 use crate::channel::link::Link;
+use crate::formation::evidence::Evidence;
 use crate::name::Name;
 use crate::pair::flag::Flag;
 use crate::pair::tiebreak::{self, Owner};
@@ -168,10 +169,43 @@ impl Replica {
         }
     }
 
-    /// Carries out [`Input::TakeOver`](crate::Input::TakeOver).
+    /// Carries out [`Input::TakeOver`](crate::Input::TakeOver). It does nothing unless the node waits for others.
     pub(super) fn order_take_over(&mut self) {
+        if self.split_brain.refounds() && self.reaches_broker() {
+            self.split_brain.forget_superior();
+            if self.awaits_keys() {
+                // Other nodes wait for the same hint.
+                let cleared = Publish::retained(self.endpoint.topics.leader(), Bytes::new());
+                self.effects.push(Effect::Publish(cleared));
+                self.lobby.evidence = Evidence::default();
+                return;
+            }
+            if let Some(Trouble::NoQuorum { missing, .. }) = self.no_quorum()
+                && !self.situation().is_free_of_keys()
+            {
+                return self.take_over(PairEvent::GoesAlone {
+                    peer: missing.join(", "),
+                    by: None,
+                });
+            }
+        }
         let (incarnation, term) = (self.endpoint.incarnation.0, self.term());
         self.on_take_over(TakeOver { incarnation, term });
+    }
+
+    /// Whether this node has no keys, and waits for the nodes that have them.
+    fn awaits_keys(&self) -> bool {
+        let node = self.situation();
+        matches!(
+            self.lobby.standing_trouble(),
+            Some(Trouble::KeysOffline { .. } | Trouble::KeysOnDisk { .. })
+        ) || self.no_quorum().is_some()
+            && node.is_free_of_keys()
+            && node.cluster_has_keys()
+            && !node
+                .evidence
+                .peers_with_keys()
+                .any(|peer| self.presence.get(peer).is_some())
     }
 
     /// A session with a broker has begun or ended, or the cluster key has changed.

@@ -43,7 +43,8 @@ macro_rules! situation {
             can_raise_tokens: $node.split_brain.has_token_floor()
                 && $node.all_speak(Write::RAISE_VERSION),
             pair_skipped_tokens: $node.pair_skipped_tokens(),
-            rejoins: $node.pair.as_ref().is_some_and(Pair::takes_over_by_time),
+            rejoins: $node.split_brain.refounds()
+                || $node.pair.as_ref().is_some_and(Pair::takes_over_by_time),
             awaits_permit: $node.awaits_permit(),
             lacks_permit_for_lease: $node.lacks_permit_for_lease(),
             may_resume: $node
@@ -127,7 +128,12 @@ impl Replica {
     pub(super) fn pair_skipped_tokens(&self) -> Option<u64> {
         // A node that is alone may be an image from before its peer joined.
         let is_alone = |raft: &raft::Raft| raft.configuration().member_count() == 1;
-        let is_ranked = || self.is_in_pair() || self.raft.as_ref().is_some_and(is_alone);
+        // With `refound`, a program can take over from any number of voters.
+        let is_ranked = || {
+            self.split_brain.refounds()
+                || self.is_in_pair()
+                || self.raft.as_ref().is_some_and(is_alone)
+        };
         let pair = self.pair.as_ref().filter(|_| is_ranked());
         pair.map(Pair::skipped_tokens)
     }

@@ -53,7 +53,7 @@ pub(super) struct Handshake {
     was_barred: bool,
     was_frozen: bool,
     /// The cluster with keys that this one has yielded to, and its leader then. It counts even while it is offline.
-    pub(super) yielded_to: Option<([u8; 32], Name)>,
+    yielded_to: Option<([u8; 32], Name)>,
 }
 
 /// A leader's position towards other clusters.
@@ -209,6 +209,11 @@ impl SplitBrain {
     pub(crate) fn superior(&self) -> Option<&Name> {
         let earlier = self.handshake.yielded_to.as_ref().map(|(_, name)| name);
         self.senior().map(|(name, _)| name).or(earlier)
+    }
+
+    /// The program vouches that the cluster which this one has yielded to is gone.
+    pub(crate) fn forget_superior(&mut self) {
+        self.handshake.yielded_to = None;
     }
 
     /// Remembers the rank of a foreign leader. Where clusters replace each other without an operator, the absence of the

@@ -1,8 +1,8 @@
 //! A node of a pair whose history has lost to a take-over leaves that history, and joins its peer as a new node.
 //!
 //! Unlike a cluster that retires (`retire.rs`), it may hold writes of users. So its state is kept as a snapshot for the
-//! operator first. An old image and a new disk always do this. Any other node needs `--take-over-after`: without it, an
-//! operator has caused the take-over, and decides about the other node too.
+//! operator first. An old image and a new disk always do this. Any other node needs `--take-over-after` or `refound`.
+//! Otherwise an operator has caused the take-over, and decides about the other node too.
 
 use std::cmp::Ordering;
 

@@ -54,7 +54,7 @@ pub(crate) struct Situation<'a> {
     pub(crate) can_raise_tokens: bool,
     /// For a node of a pair: the floor of tokens that an operator's take-over has set, or 0.
     pub(crate) pair_skipped_tokens: Option<u64>,
-    /// The node has `--take-over-after`, and joins its peer anew when that has taken over.
+    /// The node has `--take-over-after` or `refound`, and joins its peer anew when that has taken over.
     pub(crate) rejoins: bool,
     /// The node votes alone, and its peer may have taken over.
     pub(crate) awaits_permit: bool,

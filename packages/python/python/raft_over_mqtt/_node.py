@@ -435,6 +435,10 @@ class RaftNode(State):
         """Leave the lead to any other node for this time. A later call replaces the time, so 0 ends the step-down."""
         await self._ask("stepDown", time=milliseconds(seconds, "`seconds`"))
 
+    async def take_over(self) -> None:
+        """Continue without the missing nodes, which must be off. Writes that only they have are lost."""
+        await self._ask("takeOver")
+
     async def get_stale(self, key: str | bytes) -> bytes | None:
         """Read a key as it stands on this node: at once, and perhaps behind."""
         value: bytes | None = await self._ask("getStale", key=key)

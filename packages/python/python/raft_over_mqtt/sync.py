@@ -502,6 +502,10 @@ class RaftNode(_State[_node.RaftNode]):
         """Leave the lead to any other node for this time. A later call replaces the time."""
         _wait(self._inner.step_down(seconds))
 
+    def take_over(self) -> None:
+        """Continue without the missing nodes, which must be off. Writes that only they have are lost."""
+        _wait(self._inner.take_over())
+
     def get_stale(self, key: Data) -> bytes | None:
         """Read a key as it stands on this node: at once, and perhaps behind."""
         return _wait(self._inner.get_stale(key))

@@ -19,10 +19,11 @@
 //! number of three voters or more is left. A node that is stopped passes its vote on first, if a learner is
 //! there or the others could not decide without it: of two that are left one alone then has the vote. But
 //! voters that stop within seconds of each other keep their votes, since the last one is about to stop too.
+//! Nodes of `elect` that store keys always give their votes up, so that a program can be scaled down to one node.
 //!
 //! Nothing here is safe or unsafe by itself: each step is a change of members like an operator's.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use raft::{ChangeId, Configuration, Follower, MemberChange, NodeKey, Raft, Time};
@@ -70,8 +71,8 @@ pub(crate) struct Growth {
     waited: u32,
     /// The node stops, and passes its vote on first.
     departure: Option<Departure>,
-    /// The voter that last asked to lose its own vote, since it stops, and when.
-    farewell: Option<(NodeKey, Time)>,
+    /// When voters have recently asked to lose their own votes, because they stop.
+    farewells: BTreeMap<NodeKey, Time>,
     /// When another voter was last seen to go.
     voter_stopped_at: Option<Time>,
     /// The machine shuts down, as all do under a UPS.
@@ -232,6 +233,7 @@ impl Replica {
         };
         self.autopilot.has_been(key, true, steady, self.now)
             && self.raft.as_ref().is_some_and(could_vote)
+            && !(self.is_stopping(key) && self.shrinks_with_nodes())
     }
 
     /// The next change of the voters, and why.
@@ -451,15 +453,18 @@ impl Replica {
         let mut leave = leave.iter();
         let own = leave.find(|key| self.name_of(**key).as_ref() == Some(from));
         if let Some(key) = own {
-            self.growth.farewell = Some((*key, self.now));
+            let (now, recent) = (self.now, 2 * self.leaving_time());
+            self.growth
+                .farewells
+                .retain(|_, at| now.since(*at) < recent);
+            self.growth.farewells.insert(*key, now);
         }
     }
 
     /// Whether a node is about to stop, as far as this one knows.
     pub(crate) fn is_stopping(&self, key: NodeKey) -> bool {
-        let farewell = self.growth.farewell;
-        farewell
-            .is_some_and(|(stops, at)| stops == key && self.now.since(at) < 2 * self.leaving_time())
+        let farewell = self.growth.farewells.get(&key);
+        farewell.is_some_and(|at| self.now.since(*at) < 2 * self.leaving_time())
     }
 
     /// The voter that takes over from a leader that is about to stop.
@@ -525,6 +530,13 @@ impl Replica {
         let me = self.endpoint.key;
         let nodes = self.active_nodes();
         let is_there = |key: &NodeKey| *key != me && nodes.iter().any(|node| node.key == *key);
+        if self.shrinks_with_nodes() && !self.growth.is_system_stopping {
+            // Only demotions, so that the requests of nodes that stop at the same time add up.
+            let gone = configuration.all_voters().filter(|key| !is_there(key));
+            return gone
+                .map(|key| MemberOperation::Demote(self.exactly(key)))
+                .collect();
+        }
         let learners = configuration.learners.keys().copied();
         let spares = self.ranked(configuration, learners.filter(is_there).collect(), &[]);
         let others = || {
@@ -567,6 +579,11 @@ impl Replica {
         configuration.all_members().map(operation).collect()
     }
 
+    /// Whether each voter that stops gives up its vote. Without keys, the last node would create a new cluster instead.
+    fn shrinks_with_nodes(&self) -> bool {
+        self.split_brain.refounds() && !self.store.is_free_of_user_keys()
+    }
+
     /// Takes note of a voter that has gone. Its will may overtake its farewell, and its network be down before it stops,
     /// so any end counts.
     pub(crate) fn note_stopped_voter(&mut self, event: &PresenceEvent) {
@@ -585,7 +602,8 @@ impl Replica {
     pub fn heeds_system_state(&self) -> bool {
         let voters = self.voters();
         let misses_voter = voters.iter().any(|(key, name)| !self.reaches(*key, name));
-        self.grows() && misses_voter || self.pair.as_ref().is_some_and(Pair::takes_over_by_time)
+        self.grows() && (misses_voter || self.shrinks_with_nodes())
+            || self.pair.as_ref().is_some_and(Pair::takes_over_by_time)
     }
 
     /// The machine shuts down. The node gives its vote to a learner as usual, but does not leave a last voter to decide

@@ -26,7 +26,14 @@ impl Replica {
 
     /// The troubles whose start and end are events. This allocates nothing while there are none.
     fn logged_troubles(&self) -> Vec<Trouble> {
-        let troubles = self.outage().into_iter();
+        let for_library = |outage: Trouble| match self.split_brain.refounds()
+            && outage.is_outage()
+            && self.situation().cluster_has_keys()
+        {
+            true => Trouble::KeysAtStake(Box::new(outage)),
+            false => outage,
+        };
+        let troubles = self.outage().map(for_library).into_iter();
         troubles
             .chain(self.lobby.standing_trouble().cloned())
             .chain(self.conflict_troubles())
