@@ -1,14 +1,62 @@
 //! Clocks that run a little fast or slow, and change their mind about it; the system's are slewed by
 //! NTP beside that. Nodes see them through the product's own clock.
 
+use std::time::Duration;
+
 use raft::Time;
 use replica::{SteadyClock, SystemClocks};
+
+use crate::event::{Micros, SECOND};
+use crate::rng::Rng;
 
 /// How far NTP slews a clock at most: chrony's default.
 pub(crate) const MAX_SLEW_PPM: i64 = 83_333;
 
 /// For how long a clock is looked at to learn its rate, in microseconds.
 const STRETCH: u64 = 1_000_000_000;
+
+/// The true Unix time at which each world begins.
+const UNIX_START: Micros = 1_800_000_000 * SECOND;
+
+/// How far a skewed wall clock is off, at most.
+const MAX_SKEW: Micros = 3_600 * SECOND;
+
+/// How often a stepped wall clock may change.
+const STEP_EVERY: Micros = 17 * SECOND;
+
+/// The behaviour of the wall clocks of a world. A plan stores the position in [`WallClocks::ALL`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum WallClocks {
+    /// They count from 1970.
+    Unset,
+    Right,
+    /// Each is off by its own constant.
+    Skewed,
+    /// Each jumps between the other three, forwards and backwards.
+    Stepped,
+}
+
+impl WallClocks {
+    pub(crate) const ALL: [WallClocks; 4] = [
+        WallClocks::Unset,
+        WallClocks::Right,
+        WallClocks::Skewed,
+        WallClocks::Stepped,
+    ];
+
+    /// What the clock of the machine with this seed shows at a true time.
+    pub(crate) fn read(self, seed: u64, now: Micros) -> Duration {
+        Duration::from_micros(match self {
+            WallClocks::Unset => now,
+            WallClocks::Right => UNIX_START + now,
+            WallClocks::Skewed => UNIX_START + now - MAX_SKEW + Rng::new(seed).below(2 * MAX_SKEW),
+            WallClocks::Stepped => {
+                let mut period = Rng::new(seed ^ ((now / STEP_EVERY) << 40));
+                return WallClocks::ALL[period.below(3) as usize].read(period.next(), now);
+            }
+        })
+    }
+}
 
 /// The clocks of a machine: straight lines since a rate last changed.
 #[derive(Clone, Copy, Debug)]

@@ -150,6 +150,10 @@ pub(crate) enum Fault {
     PowerDown,
     WorkFails,
     StepDown,
+    /// A machine gets a new disk, and perhaps a new name.
+    Rebuild,
+    /// The same during a power cut, after which it starts long before the others.
+    RebuildInPowerCut,
 }
 
 impl Fault {
@@ -311,6 +315,22 @@ impl Fault {
         Fault::StepDown,
     ];
 
+    /// The faults of electing nodes that store keys.
+    pub(crate) const OF_NEWCOMERS: [Fault; 12] = [
+        Fault::Kill,
+        Fault::KillHost,
+        Fault::Leave,
+        Fault::Pause,
+        Fault::Cut,
+        Fault::BrokerKill,
+        Fault::BrokerKillAndForget,
+        Fault::Blackout,
+        Fault::LongAbsence,
+        Fault::MetricChange,
+        Fault::Rebuild,
+        Fault::RebuildInPowerCut,
+    ];
+
     /// What users do in a world of sites. It is rare, since one key keeps a cluster from retiring.
     pub(crate) const USERS: [Fault; 3] = [
         Fault::UserWrites,
@@ -325,6 +345,7 @@ impl Fault {
             .chain(Fault::OF_PLANTS)
             .chain(Fault::OF_TAKE_OVERS)
             .chain(Fault::OF_ELECTIONS)
+            .chain(Fault::OF_NEWCOMERS)
             .chain(Fault::USERS);
         all.find(|fault| fault.name() == name)
     }
@@ -354,6 +375,8 @@ impl Fault {
             Fault::PowerDown => "shutdowns in a row",
             Fault::WorkFails => "work fails",
             Fault::StepDown => "step down",
+            Fault::Rebuild => "rebuilt machine",
+            Fault::RebuildInPowerCut => "rebuilt machine starts first",
             Fault::Kill => "kill",
             Fault::KillHost => "kill host",
             Fault::KillBetweenEffects => "kill between effects",
@@ -547,6 +570,8 @@ impl World {
                 let time = self.rng.below(20 * SECOND);
                 self.steps_down(node, time);
             }
+            Fault::Rebuild => self.rebuild(node),
+            Fault::RebuildInPowerCut => self.rebuild_in_power_cut(node),
             Fault::UserWrites => self.user_writes(node),
             Fault::UserWritesLate => {
                 self.sites.users.late_writes += 1;

@@ -14,7 +14,7 @@ use store::{OpenError, WriteError};
 
 use crate::broker::Link;
 use crate::check::Seen;
-use crate::clock::{Clock, MAX_SLEW_PPM};
+use crate::clock::{Clock, MAX_SLEW_PPM, WallClocks};
 use crate::disk::{Attempt, Disk, Write, Written};
 use crate::event::{Event, MS, Micros, SECOND};
 use crate::faults::Fault;
@@ -58,6 +58,8 @@ impl Process {
 pub(crate) struct Host {
     pub(crate) kind: Kind,
     pub(crate) name: Name,
+    /// The cluster key of a machine that lacks the world's.
+    pub(crate) other_key: Option<replica::KeyRing>,
     pub(crate) clock: Clock,
     pub(crate) disk: Disk,
     /// The number of the cluster on its disk, and of that cluster's judge.
@@ -119,6 +121,7 @@ impl Host {
         Host {
             kind,
             name,
+            other_key: None,
             clock: Clock::new(0, 0, 0, 0),
             disk: Disk::new(key),
             cluster: 0,
@@ -225,7 +228,7 @@ impl World {
         } else {
             let config = Config {
                 settings,
-                ring: self.ring.clone(),
+                ring: h.other_key.as_ref().unwrap_or(&self.ring).clone(),
                 raft: self.plan.profile.options(),
                 hand_over: Some(self.plan.profile.hand_over()),
                 relinquish_timeout: Duration::from_micros(self.plan.profile.relinquish_timeout),
@@ -507,10 +510,18 @@ impl World {
     }
 
     pub(crate) fn environment(&self, host: usize) -> Environment {
+        let (profile, seed) = (&self.plan.profile, self.plan.seed ^ ((host as u64) << 32));
+        let clocks = WallClocks::ALL[profile.wall_clocks as usize % WallClocks::ALL.len()];
+        let is_congested =
+            profile.has_backlogs && !self.faults_end && self.now % (3 * SECOND) < 200 * MS;
+        let messages = if is_congested { 1_000 } else { 0 };
         Environment {
             now: self.hosts[host].clock.read(self.now),
-            wall_clock: None,
-            backlog: Backlog::default(),
+            wall_clock: Some(clocks.read(seed, self.now)),
+            backlog: Backlog {
+                messages,
+                bytes: 100 * messages,
+            },
         }
     }
 

@@ -65,6 +65,12 @@ pub(crate) struct Profile {
     pub(crate) take_over_after: Micros,
     /// The nodes have the settings of `RaftNode::elect`.
     pub(crate) elects: bool,
+    /// Such nodes store keys too.
+    pub(crate) stores_keys: bool,
+    /// An index into `WallClocks::ALL`.
+    pub(crate) wall_clocks: u64,
+    /// Whether the queue to the broker is full now and then.
+    pub(crate) has_backlogs: bool,
     /// The failover time of such nodes; 0: none.
     pub(crate) failover: Micros,
     /// The two voters also have a direct path.
@@ -148,6 +154,8 @@ pub(crate) enum Scenario {
     TakeOver,
     /// A plant of nodes that only want a leader.
     Elect,
+    /// Such nodes with keys, among machines with new names and new disks.
+    Newcomers,
     /// What the simulator's own speed is measured on.
     Bench,
 }
@@ -178,6 +186,10 @@ impl Plan {
                 profile.of_plant(&mut rng).electing(&mut rng),
                 Weather::calm(),
             ),
+            Scenario::Newcomers => (
+                profile.of_plant(&mut rng).electing(&mut rng).with_keys(),
+                Weather::calm(),
+            ),
             Scenario::Bench => (profile.bench(), Weather::bench()),
         };
         let (profile, weather) = with_pace(seed, scale.scenario, profile, weather);
@@ -189,6 +201,7 @@ impl Plan {
             Scenario::Plant => Strike::in_plant(&mut rng, profile.troubled),
             Scenario::TakeOver => Strike::around_take_overs(&mut rng, profile.troubled),
             Scenario::Elect => Strike::among_electors(&mut rng, profile.troubled),
+            Scenario::Newcomers => Strike::among_newcomers(&mut rng, profile.troubled),
             Scenario::Bench => Vec::new(),
         };
         if scale.scenario == Scenario::Auto {
@@ -199,7 +212,7 @@ impl Plan {
         }
         Plan {
             seed,
-            profile,
+            profile: profile.with_environment(seed),
             weather,
             strikes,
         }
@@ -584,6 +597,9 @@ impl Profile {
             tiebreaker: 0,
             take_over_after: 0,
             elects: false,
+            stores_keys: false,
+            wall_clocks: 0,
+            has_backlogs: false,
             failover: 0,
             direct: false,
             observers: 0,
@@ -645,6 +661,15 @@ impl Profile {
         }
     }
 
+    /// Consecutive seeds go through all kinds of wall clock.
+    fn with_environment(self, seed: u64) -> Profile {
+        Profile {
+            wall_clocks: seed % 4,
+            has_backlogs: seed % 5 == 1,
+            ..self
+        }
+    }
+
     pub(crate) fn cluster(&self) -> Name {
         Name::new("plant").expect("a name")
     }
@@ -699,7 +724,7 @@ enum Field<'a> {
 }
 
 impl Plan {
-    fn fields(&mut self) -> [(&'static str, Field<'_>); 57] {
+    fn fields(&mut self) -> [(&'static str, Field<'_>); 60] {
         use Field::{Flag, Number, Share, Time};
         let Plan {
             seed,
@@ -719,6 +744,9 @@ impl Plan {
             ("tiebreaker", Number(&mut p.tiebreaker)),
             ("take_over_after", Time(&mut p.take_over_after)),
             ("elects", Flag(&mut p.elects)),
+            ("stores_keys", Flag(&mut p.stores_keys)),
+            ("wall_clocks", Number(&mut p.wall_clocks)),
+            ("has_backlogs", Flag(&mut p.has_backlogs)),
             ("failover", Time(&mut p.failover)),
             ("direct", Flag(&mut p.direct)),
             ("observers", Number(&mut p.observers)),
@@ -804,6 +832,7 @@ impl Plan {
                         | "tiebreaker"
                         | "take_over_after"
                         | "elects"
+                        | "stores_keys"
                 ) || (*name == "voters" && self.profile.tiebreaker > 0)
                     || (*name == "tenure" && self.profile.elects)
                     || field.to_string() == before

@@ -11,11 +11,13 @@
 //! - `plant.rs` simulates a single site with power cuts, new disks and old images. `take_over.rs`
 //!   and `lone.rs` do so for a pair with `--take-over-after`, and `elect.rs` for nodes that only
 //!   elect a leader.
+//! - `newcomers.rs` adds machines with new names, disks and cluster keys.
 //! - `outcome.rs` checks the result after all faults have healed.
 
 mod bridge;
 mod elect;
 mod lone;
+mod newcomers;
 mod outcome;
 mod plant;
 mod programs;
@@ -94,6 +96,7 @@ impl World {
         self.run_until(profile.troubled.max(profile.bridged_at));
         self.calm();
         match self.plan.profile.is_plant() {
+            true if self.plan.profile.stores_keys => self.check_newcomers(),
             true if self.plan.profile.elects => self.check_elections(),
             true if self.plan.profile.take_over_after > 0 => self.check_take_overs(),
             true => self.check_plant(),

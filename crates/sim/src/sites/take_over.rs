@@ -33,9 +33,9 @@ pub(crate) struct TakeOvers {
     /// The host that an operator keeps off until all has healed.
     pub(super) declared_off: Option<usize>,
     /// The hosts that are about to keep their state.
-    keeping: Vec<usize>,
+    pub(super) keeping: Vec<usize>,
     /// The keys of the states that were set aside.
-    set_aside: Vec<Bytes>,
+    pub(super) set_aside: Vec<Bytes>,
 }
 
 impl Profile {
@@ -192,6 +192,9 @@ impl World {
         self.check_whole_pair();
         if self.rng.chance(0.3) {
             self.try_lone_machine();
+            self.check_whole_pair();
+        } else if self.rng.chance(0.4) {
+            self.try_rebuilt_machine();
             self.check_whole_pair();
         }
     }

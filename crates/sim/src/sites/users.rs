@@ -24,6 +24,8 @@ pub(crate) struct Users {
     pub(crate) late_writes: u64,
     /// The keys that were acknowledged, each with its cluster.
     pub(super) written: Vec<(usize, Bytes)>,
+    /// The keys on the disks of machines that were rebuilt.
+    pub(super) destroyed: Vec<Bytes>,
     holders: Vec<Holder>,
     asked: BTreeMap<Token, Asked>,
 }
@@ -128,7 +130,7 @@ impl World {
         if self.running_programs().contains(&host) {
             at.broken(Checker::Retirement, format_args!("runs the program"));
         }
-        if !self.is_judged() {
+        if !self.is_judged() || self.sites.take_overs.keeping.contains(&host) {
             return;
         }
         let log = self.judges[h.cluster].committed(Index(1));

@@ -380,7 +380,15 @@ impl Model {
                 self.end(leases);
                 Ok(self.written(true))
             }
-            Write::Own(actions) => self.act(actions, true).map(|_| self.written(true)),
+            Write::Own(actions) => {
+                if let [Action::Put { key, value, .. }] = &actions[..]
+                    && key == "_/token-floor"
+                {
+                    let floor: u64 = String::from_utf8_lossy(value).parse().expect("a number");
+                    self.revision = self.revision.max(floor + (1 << 20));
+                }
+                self.act(actions, true).map(|_| self.written(true))
+            }
         };
         done.unwrap_or_else(|not| match not {
             Not::Alive => Answer::NoSuchLease,
