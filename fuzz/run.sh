@@ -3,7 +3,7 @@
 #        fuzz/run.sh check      whether the targets compile
 #
 # Builds the fuzz targets once, replays fuzz/regressions, then fuzzes each target for SECONDS from
-# the corpus that is checked in. Two targets run at a time (FUZZ_JOBS says otherwise). What is new
+# the seeds in fuzz/corpus. Two targets run at a time (FUZZ_JOBS says otherwise). What is new
 # goes to fuzz/target/corpus, crashes go to fuzz/artifacts; the checkout stays as it is.
 # FUZZ_SEED repeats a seed of libFuzzer.
 # shellcheck disable=SC2016,SC2086  # $limits is a list of flags, which an array could not pass to xargs.
