@@ -1,6 +1,8 @@
 //! Tests `RaftNode::elect`, including leader work that fails, hangs or runs through an outage.
 
 mod events;
+mod keys;
+mod writer;
 
 use std::future::pending;
 use std::io::{BufRead, BufReader};

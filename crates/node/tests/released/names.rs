@@ -77,3 +77,95 @@ mod since_ef91bca {
         Maintenance, ServiceEvent, reserved, utc,
     };
 }
+
+mod since_9175263 {
+    use raft_over_mqtt::{
+        Absence, ClusterFacts, ClusterLevel, ClusterVerdict, NodeFacts, NodePath, NodePaths,
+        NodeReport, Problem, STALL_TIMEOUT, ServiceResources, Survival, Voters, WarningLimit,
+    };
+
+    mod admin {
+        use raft_over_mqtt::admin::{
+            AgreedSettings, Broker, BrokerMetrics, Change, Durations, Index, LeaseChoice,
+            LeaseSource, LegacyLed, LegacyStatus, LogLine, Member, MemberOperation, Members,
+            Metrics, NewCluster, NodeStatus, PairStatus, Recovery, SavedMeta, SavedSnapshot,
+            Settings, Sizes, Term, Tiebreaker, read_snapshot, recover, remove_from_home_assistant,
+            restore_snapshot, write_snapshot,
+        };
+    }
+
+    mod blocking {
+        use raft_over_mqtt::blocking::{Leadership, PresenceChanges, RaftNode, Watch};
+    }
+
+    mod config {
+        use raft_over_mqtt::config::{
+            Autopilot, DEFAULT_CLUSTER, DEFAULT_PREFIX, Failover, HandOver, KeyRing, LogFunction,
+            REQUEST_TIMEOUT, Timeout, Version, WriteAccess,
+        };
+    }
+
+    mod coordination {
+        use raft_over_mqtt::coordination::{
+            Assignment, Claim, Contender, Fence, Held, LockToken, MAX_LOCK_NAME, Progress, Session,
+            Time, Work, now, sleep_until,
+        };
+    }
+
+    mod doctor {
+        use raft_over_mqtt::doctor::{
+            Access, AsTiebreaker, Disorder, Doctor, Finding, Outcome, Pace, Purpose, Report, Right,
+            Rights, RoundTrip, Severity, Timeouts,
+        };
+    }
+
+    mod error {
+        use raft_over_mqtt::error::{
+            Answer, DisconnectReason, Error, ErrorKind, FailoverError, FoundError, InputError,
+            KeyError, KeyFileError, MetricError, NameError, OpenError, OptionsError,
+            OtherPrefixError, PrefixError, ProxyError, RequestError, Result, SavedError,
+            StopReason, TagError, TlsError, TlsFault, TopicLengthError, UrlError, VersionError,
+            WriteError,
+        };
+    }
+
+    mod kv {
+        use raft_over_mqtt::kv::{
+            Action, ActionResult, Comparison, Condition, Granted, Imported, KeyEvent, KeyLine,
+            KeyRange, KeyValue, Kv, LEASE_TTL_MS, LeaseGrant, LeaseId, LeaseStatus, MAX_VALUE,
+            RangeReading, RangeRequest, Reading, Target, Transacted, Transaction, Value, Watch,
+            Write, Written,
+        };
+    }
+
+    mod presence {
+        use raft_over_mqtt::presence::{
+            ActiveNode, AgreedChange, AgreedChanges, AgreedMembers, AgreedNode, AgreedRole,
+            Incarnation, LEGACY_ROLE, Metric, Name, NodeKey, Observer, PresenceChange,
+            PresenceChanges, PresenceEvent, PresenceManager, PresenceRole, Tags,
+        };
+    }
+
+    mod service {
+        use raft_over_mqtt::service::{
+            Candidacy, Candidate, DEFAULT_PRIORITY, Departure, DrillLeg, DrillState, DrillStatus,
+            EventKind, FilesBehind, FilesSetAside, GivenDrill, GivenMaintenance, GivenOrder,
+            HistoryWatch, Maintenance, Move, MoveReason, Order, OrderReport, Outcome, ServiceEvent,
+            ServiceState, ServiceStatus, Services, Standby, StandbyState,
+        };
+        #[cfg(all(unix, feature = "sync-dir"))]
+        use raft_over_mqtt::service::{
+            ExcludePattern, StoredFile, StoredFileKind, StoredFiles, SyncSettings, SyncedDir,
+        };
+    }
+
+    mod state_machine {
+        use raft_over_mqtt::state_machine::{
+            Fault, MAX_COMMAND_SIZE, MAX_STATE_SIZE, Replicated, StateMachine,
+        };
+    }
+
+    mod testing {
+        use raft_over_mqtt::testing::TestCluster;
+    }
+}

@@ -1,6 +1,8 @@
 //! Tests the `state_machine` module on a real cluster. Its unit tests are next to its code.
 
 mod faults;
+mod histories;
+mod upgrades;
 
 use std::pin::pin;
 use std::task::Poll;

@@ -136,7 +136,7 @@ impl Pair {
             let (configuration, me) = (raft.configuration(), raft.me());
             votes_alone(configuration, me) && rivals(configuration, me).next().is_some()
         };
-        !self.is_permitted_for(ttl, now) && raft.is_some_and(is_alone)
+        self.defers_to_peer || !self.is_permitted_for(ttl, now) && raft.is_some_and(is_alone)
     }
 
     /// Whether the peer cannot take over by time before this much has passed.

@@ -29,6 +29,7 @@ mod meeting;
 mod metrics;
 mod mishaps;
 mod new_disks;
+mod newcomers;
 mod observers;
 mod old_images;
 mod packets;

@@ -264,3 +264,41 @@ fn init_makes_up_no_key_for_a_machine_that_joins() {
     read(&bench, "gw-2/mqraft.toml").assert_contains("\ncluster-key-file = \"cluster.key\"\n");
     assert!(!bench.path("gw-2/cluster.key").exists());
 }
+
+#[test]
+fn the_remains_of_another_cluster_stop_setup_and_join() {
+    let (bench, trial) = (Bench::start(), Bench::start());
+    let first = setup(&bench, &format!("{} {}", bench.url(), machine("gw-1"))).expect_exit(0);
+    let mut node = start(&bench, &first);
+    bench.run_ok("put door shut --config gw-1/mqraft.toml");
+    let forgotten = bench.process(&format!(
+        "node --auto --id gw-2 --data-dir old {}",
+        trial.insecure()
+    ));
+    trial.ask_ok("put door open");
+    drop(forgotten);
+
+    let second = "--id gw-2 --dir gw-2 --data-dir old --direct 127.0.0.1:0";
+    join(&bench, &first.stdout, second).assert_stderr_has("holds another cluster");
+    assert!(!bench.path("gw-2/mqraft.toml").exists());
+    fs::rename(bench.path("old"), bench.path("old.old")).expect("a move");
+    let joined = start(&bench, &join(&bench, &first.stdout, second).expect_exit(0));
+    joined.expect_soon(|| {
+        bench
+            .run("member list --config gw-1/mqraft.toml")
+            .stdout
+            .contains("gw-2")
+    });
+    drop(joined);
+
+    // Its own directory is no obstacle to a machine that has lost its configuration.
+    fs::remove_dir_all(bench.path("gw-2")).expect("a removal");
+    join(&bench, &first.stdout, second).expect_exit(0);
+
+    node.kill();
+    let again = setup(
+        &bench,
+        &format!("{} --id gw-1 --dir new --data-dir new/data", bench.url()),
+    );
+    again.expect_failure(1, "whose data may still be on gw-2");
+}

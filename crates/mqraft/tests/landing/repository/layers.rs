@@ -6,7 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Our own crates by directory, and which of ours each may depend on in production.
-const LAYERS: [(&str, &str, &[&str]); 13] = [
+const LAYERS: [(&str, &str, &[&str]); 14] = [
     ("raft", "raft", &[]),
     ("replica", "replica", &["raft"]),
     ("service", "service", &["raft", "replica"]),
@@ -42,7 +42,12 @@ const LAYERS: [(&str, &str, &[&str]); 13] = [
         &["integrations", "raft", "replica", "service", "store"],
     ),
     ("bench", "bench", &[]),
-    ("testkit", "testkit", &["mqtt", "raft-over-mqtt"]),
+    (
+        "testkit",
+        "testkit",
+        &["mqtt", "raft-over-mqtt", "testsize"],
+    ),
+    ("testsize", "testsize", &[]),
 ];
 
 /// All that the pure crates may import from elsewhere: data and arithmetic.

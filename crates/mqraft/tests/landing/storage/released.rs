@@ -6,9 +6,9 @@ use std::fs;
 use serde_json::Value;
 use testkit::recorded::{
     Gateways, RELEASES, RELEASES_WITH_DIRECT, RELEASES_WITH_INIT, RELEASES_WITH_SERVICES,
-    RecordedPair, recording, restore,
+    RELEASES_WITH_SETUP, RecordedPair, recording, restore,
 };
-use testkit::{Bench, Process, eventually, todays_program};
+use testkit::{Answer, Bench, Process, eventually, sample, todays_program};
 
 #[test]
 fn every_recording_is_tested() {
@@ -21,7 +21,7 @@ fn every_recording_is_tested() {
 /// Three voters, of which the third was left behind.
 #[test]
 fn a_cluster_goes_on_with_what_a_release_stored() {
-    for recorded in RELEASES.map(recording) {
+    for recorded in sample(2, RELEASES.map(recording)) {
         let expected = |name: &str| fs::read_to_string(recorded.join(name)).expect("an answer");
         let bench = Bench::start();
         let key = recorded.join("cluster.key");
@@ -54,7 +54,7 @@ fn a_cluster_goes_on_with_what_a_release_stored() {
 
 #[test]
 fn a_snapshot_that_a_release_saved_is_restored() {
-    for recorded in RELEASES.map(recording) {
+    for recorded in sample(2, RELEASES.map(recording)) {
         let bench = Bench::start();
         let snapshot = recorded.join("saved.snapshot");
         let dir = bench.path("anew");
@@ -78,7 +78,7 @@ fn a_snapshot_that_a_release_saved_is_restored() {
 #[cfg(target_os = "linux")]
 #[test]
 fn gateways_that_a_release_set_up_run_their_program_again() {
-    for release in RELEASES_WITH_INIT {
+    for release in sample(1, RELEASES_WITH_INIT.iter().rev()) {
         let gateways = Gateways::restore(release);
         let machines = Gateways::MACHINES.map(|machine| gateways.start(todays_program(), machine));
         gateways.await_starts(1, &machines);
@@ -92,7 +92,7 @@ fn gateways_that_a_release_set_up_run_their_program_again() {
 #[cfg(target_os = "linux")]
 #[test]
 fn a_pair_that_a_release_set_up_keeps_its_service_order_and_files() {
-    for release in RELEASES_WITH_SERVICES {
+    for release in sample(1, RELEASES_WITH_SERVICES.iter().rev()) {
         let (pair, build) = (RecordedPair::restore(release), todays_program());
         let mut machines = RecordedPair::MACHINES.map(|machine| pair.start(build, machine));
         pair.await_healthy(build, "gw-1", &machines);
@@ -115,7 +115,7 @@ fn a_pair_that_a_release_set_up_keeps_its_service_order_and_files() {
 #[cfg(target_os = "linux")]
 #[test]
 fn a_standby_writes_the_files_that_a_release_stored() {
-    for release in RELEASES_WITH_SERVICES {
+    for release in sample(1, RELEASES_WITH_SERVICES.iter().rev()) {
         let (pair, build) = (RecordedPair::restore(release), todays_program());
         let config = pair.read("gw-1/mqraft.toml");
         let (node, _) = config.split_once("\n[service.").expect("a service");
@@ -137,7 +137,7 @@ fn a_direct_pair_that_a_release_set_up_goes_on() {
 
 #[cfg(target_os = "linux")]
 fn both_return_with_their_history_and_need_no_broker() {
-    for release in RELEASES_WITH_DIRECT {
+    for release in sample(1, RELEASES_WITH_DIRECT.iter().rev()) {
         let (mut pair, build) = (RecordedPair::restore_direct(release), todays_program());
         let machines = RecordedPair::MACHINES.map(|machine| pair.start(build, machine));
         pair.await_healthy(build, "gw-1", &machines);
@@ -164,7 +164,7 @@ fn both_return_with_their_history_and_need_no_broker() {
 
 #[cfg(target_os = "linux")]
 fn one_returns_and_takes_over() {
-    for release in RELEASES_WITH_DIRECT {
+    for release in sample(1, RELEASES_WITH_DIRECT.iter().rev()) {
         let (pair, build) = (RecordedPair::restore_direct(release), todays_program());
         let machines = [pair.start(build, "gw-2")];
         pair.await_healthy(build, "gw-2", &machines);
@@ -174,10 +174,37 @@ fn one_returns_and_takes_over() {
     }
 }
 
+/// The broker has another port, so only the stored notes show the lone machine that it is the same one.
+#[cfg(target_os = "linux")]
+#[test]
+fn a_lone_machine_of_a_release_continues_and_its_invitation_still_works() {
+    for release in RELEASES_WITH_SETUP {
+        let (pair, build) = (RecordedPair::restore_lone(release), todays_program());
+        let lone = pair.start(build, "gw-1");
+        lone.expect_log("taking over without gw-2");
+        assert_eq!(pair.ask(build, "list").stdout, pair.read("keys.txt"));
+
+        let bench = &pair.bench;
+        let join = format!(
+            "join --broker {} --id gw-3 --dir gw-3 --data-dir gw-3/data --direct 127.0.0.1:0",
+            bench.url()
+        );
+        let invitation = fs::File::open(bench.path("invitation.txt")).expect("a file");
+        let join = Process::start_with(bench.command(&join), |it| {
+            it.current_dir(bench).stdin(invitation)
+        });
+        Answer::of_process(join).expect_exit(0);
+        assert_eq!(
+            bench.run_ok("list --config gw-3/mqraft.toml").stdout,
+            pair.read("keys.txt")
+        );
+    }
+}
+
 /// The advice of CHANGELOG.md, "Before you upgrade", for keeping the way back open.
 #[test]
 fn the_directories_of_releases_take_frame_version_2_and_refuse_1() {
-    for recorded in RELEASES.map(recording) {
+    for recorded in sample(2, RELEASES.map(recording)) {
         let bench = Bench::start();
         let cluster = fs::read_to_string(recorded.join("cluster.txt")).expect("a name");
         let (url, key) = (bench.url(), recorded.join("cluster.key"));

@@ -20,7 +20,7 @@ pub use pair::RecordedPair;
 const SEGMENT: u64 = 4 << 20;
 
 /// The commits of all releases, oldest first.
-pub const RELEASES: [&str; 4] = ["e18bac1", "4ff7981", "9a4e16d", "ef91bca"];
+pub const RELEASES: [&str; 5] = ["e18bac1", "4ff7981", "9a4e16d", "ef91bca", "9175263"];
 
 /// The releases that have `mqraft init` and `--auto`.
 pub const RELEASES_WITH_INIT: &[&str] = RELEASES.split_at(1).1;
@@ -30,6 +30,9 @@ pub const RELEASES_WITH_SERVICES: &[&str] = RELEASES.split_at(2).1;
 
 /// The releases that have direct paths, take-overs, histories of services and `env-file`.
 pub const RELEASES_WITH_DIRECT: &[&str] = RELEASES.split_at(3).1;
+
+/// The releases that have `mqraft setup`, `elect` and state machines.
+pub const RELEASES_WITH_SETUP: &[&str] = RELEASES.split_at(4).1;
 
 /// The program of the release with this commit, from the directory that `MQRAFT_RELEASES` names. Building it
 /// takes minutes, so tests that need it are marked `#[ignore]`, and `.ci/campaign upgrades` runs them.

@@ -41,6 +41,11 @@ exec sleep 600";
         RecordedPair::unpack(release, "direct-pair.tar.gz")
     }
 
+    /// [`RecordedPair::restore`] for the pair of `record-lone.sh`, in which `gw-1` had continued alone.
+    pub fn restore_lone(release: &str) -> RecordedPair {
+        RecordedPair::unpack(release, "lone-machine.tar.gz")
+    }
+
     fn unpack(release: &str, archive: &str) -> RecordedPair {
         let pair = RecordedPair {
             bench: Bench::start(),

@@ -1,0 +1,242 @@
+//! Three processes of `elect` write keys and commands while newcomers, new disks and power cuts strike.
+//!
+//! After each fault, every node has every acknowledged write. The exceptions are those of "What can be lost" in the
+//! manual: a take-over, and a cluster that was created without any evidence. Their writes must remain on a disk.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::Path;
+
+use testkit::{Broker, PATIENCE, Rng, TempDir, number_from_env, sized, temp_dir, wait_for};
+
+use super::writer::Writer;
+use crate::common::NAMES;
+
+const KEY: u8 = 1;
+const WAITS: &str = "waits for a cluster that is offline";
+
+type Fault = fn(&mut Site, usize);
+
+const FAULTS: [(&str, Fault); 9] = [
+    (
+        "a new name on the same machine",
+        Site::new_name_on_the_same_machine,
+    ),
+    (
+        "a new disk, without evidence",
+        Site::new_disk_without_evidence,
+    ),
+    ("a newcomer", |site, _| site.newcomer(KEY)),
+    ("a newcomer with another key", |site, _| {
+        site.newcomer(KEY + 1)
+    }),
+    (
+        "a newcomer, without evidence",
+        Site::newcomer_without_evidence,
+    ),
+    ("a new disk", Site::new_disk),
+    ("a kill", Site::restart),
+    ("a scale-down", Site::scale_down),
+    ("a take-over", Site::take_over),
+];
+
+#[test]
+fn no_acknowledged_write_is_lost() {
+    let faults = number_from_env("MQRAFT_KEY_FAULTS", sized(2, 9)) as usize;
+    let lanes = number_from_env("MQRAFT_KEY_LANES", sized(2, 3)) as usize;
+    let seed = number_from_env("MQRAFT_SEED", 1);
+    let run = |lane: usize| {
+        let (mut site, mut rng) = (Site::start(), Rng::with_seed(seed + lane as u64));
+        for number in (lane..faults).step_by(lanes) {
+            // Each kind comes once before chance decides.
+            let (name, fault) = FAULTS
+                .get(number)
+                .unwrap_or(&FAULTS[rng.usize(..FAULTS.len())]);
+            println!("lane {lane}, fault {number}: {name}");
+            fault(&mut site, rng.usize(..NAMES.len()));
+            site.check();
+        }
+        println!(
+            "lane {lane}: {} writes kept, {} set aside",
+            site.acknowledged.len(),
+            site.set_aside.len()
+        );
+    };
+    std::thread::scope(|scope| (0..lanes).for_each(|lane| drop(scope.spawn(move || run(lane)))));
+}
+
+struct Site {
+    nodes: [Writer; 3],
+    broker: Broker,
+    homes: [TempDir; 3],
+    acknowledged: BTreeSet<String>,
+    set_aside: BTreeSet<String>,
+    /// The machines that the last fault may make set their writes aside.
+    losers: Vec<usize>,
+}
+
+impl Site {
+    fn start() -> Site {
+        let (broker, homes) = (Broker::start(), NAMES.map(|_| temp_dir()));
+        let nodes = [0, 1, 2].map(|n| Writer::start(&broker.url(), NAMES[n], homes[n].path(), KEY));
+        let mut site = Site {
+            nodes,
+            broker,
+            homes,
+            acknowledged: BTreeSet::new(),
+            set_aside: BTreeSet::new(),
+            losers: Vec::new(),
+        };
+        site.check();
+        site
+    }
+
+    fn restart(&mut self, n: usize) {
+        self.nodes[n].kill();
+        self.acknowledged.extend(self.nodes[n].acknowledged());
+        self.nodes[n] = Writer::start(&self.broker.url(), NAMES[n], self.homes[n].path(), KEY);
+    }
+
+    fn restart_all(&mut self) {
+        (0..NAMES.len()).for_each(|n| self.restart(n));
+    }
+
+    fn cut_power(&mut self) {
+        self.nodes.iter_mut().for_each(Writer::kill);
+    }
+
+    fn cut_power_of_broker_too(&mut self) {
+        self.broker.kill();
+        self.cut_power();
+        self.broker.restart();
+    }
+
+    fn assert_visitor_waits(&self, home: &Path, key: u8) {
+        let visitor = Writer::start(&self.broker.url(), "a-visitor", home, key);
+        visitor.await_log(WAITS);
+        assert_eq!(visitor.acknowledged(), BTreeSet::new());
+    }
+
+    // The faults.
+
+    fn newcomer(&mut self, key: u8) {
+        self.cut_power();
+        self.assert_visitor_waits(temp_dir().path(), key);
+        self.restart_all();
+    }
+
+    fn new_name_on_the_same_machine(&mut self, n: usize) {
+        self.cut_power_of_broker_too();
+        self.assert_visitor_waits(self.homes[n].path(), KEY);
+        self.restart_all();
+    }
+
+    fn newcomer_without_evidence(&mut self, _: usize) {
+        self.cut_power_of_broker_too();
+        let home = temp_dir();
+        let mut visitor = Writer::start(&self.broker.url(), "a-visitor", home.path(), KEY);
+        visitor.await_writes();
+        self.restart_all();
+        visitor.await_log("refused: ");
+        let acknowledged = visitor.acknowledged();
+        assert!(visitor.ask("words").starts_with("error"));
+        assert_eq!(visitor.acknowledged(), acknowledged);
+        let log = contents(home.path(), "wal-");
+        assert!(acknowledged.iter().all(|word| log.contains(word)));
+    }
+
+    fn new_disk(&mut self, n: usize) {
+        self.cut_power();
+        self.homes[n] = temp_dir();
+        self.restart(n);
+        self.nodes[n].await_log(WAITS);
+        others(n).for_each(|n| self.restart(n));
+    }
+
+    fn new_disk_without_evidence(&mut self, n: usize) {
+        self.cut_power_of_broker_too();
+        self.homes[n] = temp_dir();
+        self.restart(n);
+        self.nodes[n].await_writes();
+        others(n).for_each(|n| self.restart(n));
+        self.losers = vec![n];
+    }
+
+    fn scale_down(&mut self, last: usize) {
+        others(last).for_each(|n| self.nodes[n].shut_down());
+        self.nodes[last].await_writes();
+        others(last).for_each(|n| self.restart(n));
+    }
+
+    fn take_over(&mut self, n: usize) {
+        self.nodes[n].kill();
+        others(n).for_each(|n| self.nodes[n].await_writes());
+        self.cut_power();
+        self.restart(n);
+        assert_eq!(self.nodes[n].ask("take over"), "done");
+        self.nodes[n].await_writes();
+        others(n).for_each(|n| self.restart(n));
+        self.losers = others(n).collect();
+    }
+
+    // The judge.
+
+    fn logs(&self) -> String {
+        self.nodes.each_ref().map(Writer::log).join("\n\n")
+    }
+
+    fn check(&mut self) {
+        let is_whole = || self.nodes.iter_mut().all(|node| node.ask("voters") == "3");
+        assert!(wait_for(3 * PATIENCE, is_whole), "{}", self.logs());
+        self.nodes[0].await_writes();
+        self.acknowledged
+            .extend(self.nodes.iter().flat_map(Writer::acknowledged));
+        let losers = self.losers.drain(..);
+        let saved: String = losers
+            .map(|n| contents(self.homes[n].path(), "set-aside-"))
+            .collect();
+        for n in 0..NAMES.len() {
+            let mut answer = String::new();
+            let has_answered = wait_for(PATIENCE, || {
+                answer = self.nodes[n].ask("words");
+                !answer.starts_with("error")
+            });
+            assert!(has_answered, "{answer}\n{}", self.logs());
+            let words: BTreeSet<String> = answer.split(' ').map(str::to_owned).collect();
+            assert_eq!(
+                words.len(),
+                answer.split(' ').count(),
+                "a command was applied twice"
+            );
+            let missing = &self.acknowledged - &words;
+            if n == 0 {
+                self.set_aside
+                    .extend(missing.iter().filter(|word| saved.contains(*word)).cloned());
+            }
+            assert_eq!(missing, self.set_aside, "on {}\n{}", NAMES[n], self.logs());
+        }
+    }
+}
+
+fn others(n: usize) -> impl Iterator<Item = usize> {
+    (0..NAMES.len()).filter(move |other| *other != n)
+}
+
+/// The text in all files below `path` whose names start with `prefix`.
+fn contents(path: &Path, prefix: &str) -> String {
+    match fs::read_dir(path) {
+        Ok(entries) => entries
+            .map(|entry| contents(&entry.unwrap().path(), prefix))
+            .collect(),
+        Err(_)
+            if path
+                .file_name()
+                .unwrap()
+                .to_string_lossy()
+                .starts_with(prefix) =>
+        {
+            String::from_utf8_lossy(&fs::read(path).unwrap()).into_owned()
+        }
+        Err(_) => String::new(),
+    }
+}

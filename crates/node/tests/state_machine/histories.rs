@@ -1,0 +1,101 @@
+//! A client's copy, watch and session do not survive a take-over or a restore unnoticed.
+
+use raft_over_mqtt::admin::restore_snapshot;
+use raft_over_mqtt::testing::TestCluster;
+use raft_over_mqtt::{Error, KeyRange, RaftNode, Session};
+
+use super::{count, counter};
+use crate::common::{NAMES, SOON, within};
+
+/// `lose` gets a cluster after its first command. It runs `write`, and then makes the cluster lose those writes.
+async fn assert_handles_notice<T>(
+    mut cluster: TestCluster,
+    lose: impl AsyncFnOnce(&mut TestCluster, Write<'_>) -> T,
+) {
+    let kv = cluster.client().await.kv().with_timeout(SOON);
+    let (active, idle) = (counter(&kv).await, counter(&kv).await);
+    active.submit(count()).await.unwrap();
+    let mut held = None;
+    let write = Box::pin(async {
+        assert_eq!(active.submit(count()).await.unwrap(), 2);
+        assert_eq!(idle.read(|it| it.count).await.unwrap(), 2);
+        let (_, watch) = kv
+            .list_and_watch(KeyRange::Key("door".into()))
+            .await
+            .unwrap();
+        held = Some((watch, Session::begin(&kv, 100 * SOON).await.unwrap()));
+    });
+    let _running = lose(&mut cluster, write).await;
+
+    assert_eq!(active.read(|it| it.count).await.unwrap(), 1);
+    within(SOON, idle.wait_for(|it| it.count == 1))
+        .await
+        .unwrap();
+    assert_eq!(active.submit(count()).await.unwrap(), 2);
+    assert_eq!(counter(&kv).await.submit(count()).await.unwrap(), 3);
+    let (mut watch, session) = held.unwrap();
+    kv.put("door", "open").await.unwrap();
+    assert!(matches!(
+        within(SOON, watch.next()).await,
+        Err(Error::Compacted { .. })
+    ));
+    assert!(matches!(
+        session.kv().get("door").await,
+        Err(Error::NoSuchLease)
+    ));
+}
+
+type Write<'a> = std::pin::Pin<Box<dyn Future<Output = ()> + 'a>>;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn after_a_take_over() {
+    let cluster = TestCluster::start_with(NAMES, |url, name| RaftNode::elect(url, name)).await;
+    cluster
+        .wait_until(|| {
+            cluster
+                .nodes()
+                .iter()
+                .all(|it| it.status().voters.len() == 3)
+        })
+        .await;
+    assert_handles_notice(cluster, async |cluster, write| {
+        let behind = cluster.node("gw-1");
+        let has_command = async || {
+            behind
+                .get_stale("state-machine/m/log/head")
+                .await
+                .unwrap()
+                .value
+                .is_some()
+        };
+        assert!(testkit::wait_for_answer(SOON, has_command).await);
+        cluster.kill("gw-1");
+        write.await;
+        NAMES[1..].iter().for_each(|name| cluster.kill(name));
+        cluster.restart("gw-1").await.take_over().await.unwrap();
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn after_a_restore() {
+    let dir = testkit::temp_dir();
+    assert_handles_notice(TestCluster::start(["a"]).await, async |cluster, write| {
+        let backup = cluster
+            .client()
+            .await
+            .save_snapshot(None, false)
+            .await
+            .unwrap();
+        write.await;
+        cluster.kill("a");
+        restore_snapshot(&backup, dir.path(), "b", None).unwrap();
+        RaftNode::elect(cluster.url(), "b")
+            .unwrap()
+            .data_dir(dir.path())
+            .start()
+            .await
+            .unwrap()
+    })
+    .await;
+}
