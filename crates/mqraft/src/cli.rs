@@ -165,12 +165,28 @@ pub(crate) enum Command {
 }
 
 impl Cli {
-    /// Parses the commands of which each service keeps a process, with a parser of that command alone: the parser of
-    /// all commands takes over 1 MiB, which the allocator does not give back. `None` for other commands, for mistakes
-    /// and for `--help`.
+    /// Parses a command that scripts poll with, or that keeps a process, with a parser of that command alone. The parser
+    /// of all commands costs most of a short command's time, and over 1 MiB that the allocator does not give back.
+    /// Returns `None` for other commands, for mistakes and for `--help`.
     pub(crate) fn parse_lean(arguments: &[std::ffi::OsString]) -> Option<Cli> {
         let named = clap::Command::new;
+        let root = General::augment_args(named("mqraft"));
+        let parse = |parser: clap::Command| {
+            Cli::from_arg_matches_mut(&mut parser.try_get_matches_from(arguments).ok()?).ok()
+        };
         let command = match arguments.get(1)?.to_str()? {
+            word if state::KeysCommand::has_subcommand(word) => {
+                return parse(state::KeysCommand::augment_subcommands(root));
+            }
+            "status" => status::Status::augment_args(named("status")),
+            "leader" => leader::Leader::augment_args(named("leader")),
+            "is-leader" => leader::IsLeader::augment_args(named("is-leader")),
+            "nodes" => nodes::Nodes::augment_args(named("nodes")),
+            "service" => service::ServiceCommand::augment_subcommands(named("service")),
+            "member" => member::MemberCommand::augment_subcommands(named("member")),
+            "node" => node::NodeArgs::augment_args(named("node")),
+            #[cfg(target_os = "linux")]
+            reexec::EXEC => watchdog::ExecArgs::augment_args(named(reexec::EXEC)),
             "run" => RunArgs::augment_args(named("run")),
             #[cfg(target_os = "linux")]
             reexec::WATCHDOG => watchdog::WatchdogArgs::augment_args(named(reexec::WATCHDOG)),
@@ -180,8 +196,7 @@ impl Cli {
             reexec::LAUNCH => named(reexec::LAUNCH),
             _ => return None,
         };
-        let parser = General::augment_args(named("mqraft")).subcommand(command);
-        Cli::from_arg_matches_mut(&mut parser.try_get_matches_from(arguments).ok()?).ok()
+        parse(root.subcommand(command))
     }
 }
 

@@ -60,7 +60,7 @@ pub fn main() -> ExitCode {
     let arguments = arguments::own();
     let words = habits::own_words(&arguments);
     let parsed = Cli::parse_lean(&arguments).map_or_else(|| Cli::try_parse_from(&arguments), Ok);
-    let parsed = parsed.map_err(|said| help::in_full(said, Cli::command(), &words));
+    let parsed = parsed.map_err(|said| help::in_full(said, Cli::command, &words));
     let Cli { general, command } = match parsed {
         Ok(cli) => cli,
         Err(said) if said.use_stderr() => {

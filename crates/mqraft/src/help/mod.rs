@@ -66,9 +66,10 @@ const OTHER_SUMMARIES: [(&str, &str); 8] = [
 ];
 
 /// Replaces the parser's plain help for this process's arguments by the full one. Other messages pass.
-pub(crate) fn in_full(said: clap::Error, cli: Command, words: &[String]) -> clap::Error {
+pub(crate) fn in_full(said: clap::Error, cli: fn() -> Command, words: &[String]) -> clap::Error {
     match said.kind() {
         ErrorKind::DisplayHelp | ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand => {
+            let cli = cli();
             let cli = match words.iter().all(|word| word == "-h") {
                 true => cli.clone().override_help(overview(&cli)),
                 false => for_terminal(cli),
