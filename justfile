@@ -76,4 +76,4 @@ coverage storms="2000" seeds="0..40":
 # cargo-mutants on the core: one that survives needs a test, or a reason in .cargo/mutants.toml.
 cargo-mutants *args="":
     command -v cargo-mutants >/dev/null || cargo install --locked cargo-mutants
-    STRESS_SEEDS=20 cargo mutants --package mqraft-raft --jobs 1 --output target {{args}}
+    MQRAFT_TEST_SIZE=full STRESS_SEEDS=20 cargo mutants --package mqraft-raft --jobs 1 --output target {{args}}

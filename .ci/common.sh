@@ -4,21 +4,19 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit
 export CARGO_TERM_COLOR=never
 # A test that lacks a broker, root or anything else fails here instead of saying "skipped".
 export MQRAFT_REQUIRE_ALL=1
-# Nothing is built twice here, and what cargo keeps for that would fill the disk.
+# Tests run all their seeds, orders and rounds.
+export MQRAFT_TEST_SIZE=full
+# Nothing is built twice here, and incremental builds would fill the disk.
 export CARGO_INCREMENTAL=0
-# A panic names its line without debug information.
-export CARGO_PROFILE_DEV_DEBUG=0
-# Few parts, each optimised once, take the least processor time.
-export CARGO_PROFILE_DEV_CODEGEN_UNITS=4 CARGO_PROFILE_DEV_LTO=off
 
 # Where build_everything leaves the programs and the packages' native libraries.
 # shellcheck disable=SC2034
-built=$(realpath -m "${CARGO_TARGET_DIR:-target}")/debug
+built=$(realpath -m "${CARGO_TARGET_DIR:-target}")/full
 
 # The program, the packages' libraries, the examples and the tests. One command, because cargo builds
 # a crate again for each other set of features.
 build_everything() {
-  cargo build --locked --workspace --lib --examples --tests
+  cargo build --locked --profile full --workspace --lib --examples --tests
 }
 
 # timed NAME COMMAND…: runs a command or function that stops at its first error, and adds a row to the table that is

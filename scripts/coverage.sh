@@ -26,6 +26,7 @@ if ! command -v "llvm-cov-$llvm" >/dev/null; then
   fi
 fi
 
+export MQRAFT_TEST_SIZE=full
 out=${CARGO_TARGET_DIR:-target}/coverage
 mkdir -p "$out/profiles"
 rm -f "$out"/profiles/*

@@ -1,10 +1,12 @@
 #!/usr/bin/env bash
-# usage: scripts/test.sh [--install] [--list-skipped] [ARGUMENTS OF cargo test…]
+# usage: scripts/test.sh [--full] [--install] [--list-skipped] [ARGUMENTS OF cargo test…]
 #
 # Runs `cargo test --workspace`, and ends with `N passed, N failed, N skipped`. It needs only Rust and a C compiler.
 # Without Mosquitto the tests use the embedded broker; those that need root or a missing program are skipped. With
 # MQRAFT_REQUIRE_ALL=1 they fail instead.
 #
+#   --full           runs every seed, order and round in an optimised build, where the default is a small fixed sample;
+#                    the same as MQRAFT_TEST_SIZE=full
 #   --install        first installs the programs that the tests start from Debian's packages, which needs root
 #   --list-skipped   prints the names of the skipped tests, and not only the reasons
 set -euo pipefail
@@ -19,6 +21,7 @@ while true; do
         node:nodejs python3:python3 xz:xz-utils pgrep:procps &
       installer=$!
       ;;
+    --full) export MQRAFT_TEST_SIZE=full ;;
     --list-skipped) lists_skipped=1 ;;
     *) break ;;
   esac
@@ -34,12 +37,44 @@ trap 'wait; rm -rf "$scratch"' EXIT
 export MQRAFT_SKIPPED=$scratch/skipped
 touch "$MQRAFT_SKIPPED"
 
+if [ "${MQRAFT_TEST_SIZE:-}" = full ]; then
+  profile=full size="full"
+else
+  profile=dev size="a sample of the seeds and rounds; --full runs them all"
+fi
+cargo_test=(cargo test --workspace --locked --no-fail-fast --profile "$profile")
+
+# Cargo runs one test program after the other, but the end-to-end tests mostly wait. This runs the other programs
+# meanwhile, and prints their output afterwards.
+run_side_by_side() {
+  local others rest result=0
+  mapfile -t others < <("${cargo_test[@]}" --no-run --color never 2>&1 | sed -n -e '/\/landing-/d' \
+    -e 's/^ *Executable tests\/.*\/\(.*\)-[0-9a-f]*)$/--test=\1/p' \
+    -e 's/^ *Executable .*\/examples\/\(.*\)-[0-9a-f]*)$/--example=\1/p')
+  [ ${#others[@]} -gt 0 ] || { echo "cargo names no test programs"; return 1; }
+  (
+    # A background job would otherwise ignore Ctrl-C.
+    trap - INT QUIT
+    "${cargo_test[@]}" --lib --bins "${others[@]}" || result=$?
+    "${cargo_test[@]}" --doc && exit "$result"
+  ) >"$scratch/rest" 2>&1 &
+  rest=$!
+  RUST_TEST_THREADS=${RUST_TEST_THREADS:-12} "${cargo_test[@]}" --test landing || result=$?
+  wait "$rest" || result=$?
+  cat "$scratch/rest"
+  return "$result"
+}
+
+run_tests() {
+  if [ $# = 0 ] && [ "$profile" = dev ]; then run_side_by_side; else "${cargo_test[@]}" "$@"; fi
+}
+
 # `cargo test` does not build the packages' native libraries, which a test loads.
-cargo build --locked --workspace --lib --examples --tests
+cargo build --locked --profile "$profile" --workspace --lib --examples --tests
 [ -z "$installer" ] || wait "$installer"
 
 result=0
-TMPDIR=$scratch/tmp cargo test --workspace --locked --no-fail-fast "$@" 2>&1 | tee "$scratch/output" || result=$?
+TMPDIR=$scratch/tmp run_tests "$@" 2>&1 | tee "$scratch/output" || result=$?
 if [ -n "$(ls -A "$scratch/tmp")" ]; then
   printf '\nThe tests left files in their temporary directory, which is now removed:\n'
   find "$scratch/tmp" -mindepth 1 -maxdepth 3
@@ -80,5 +115,6 @@ elif [ $((passed + failed + skipped)) = 0 ]; then
   echo "No test matches these arguments."
   result=1
 fi
+echo "Size: $size."
 echo "$passed passed, $failed failed, $skipped skipped"
 exit "$result"

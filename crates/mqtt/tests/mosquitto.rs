@@ -235,7 +235,10 @@ async fn a_stopped_broker_is_noticed_within_the_progress_timeout() {
         };
         let took = stopped.elapsed();
         assert_matches!(reason, DisconnectReason::Stalled { .. });
-        assert!(took < Duration::from_millis(1500), "{took:?}");
+        assert!(
+            took < testkit::time_limit(Duration::from_millis(1500)),
+            "{took:?}"
+        );
         broker.cont();
         client.connected().await;
     }

@@ -104,7 +104,10 @@ fn a_hand_over_waits_for_the_guard() {
         println!("exclusive again {gap:?} after the release");
         assert_ne!(m, n);
         assert!(next.token() > token);
-        assert!(gap < LEASE, "{gap:?}: it waited for the lease");
+        assert!(
+            gap < testkit::time_limit(LEASE),
+            "{gap:?}: it waited for the lease"
+        );
         let leads = within(SOON, transfer)
             .await
             .expect("no panic")

@@ -81,7 +81,7 @@ async fn thousands_that_watch_one_key_are_told_soon() {
             }
             let took = begun.elapsed();
             println!("{WATCHES} watches of {} handles: {took:?}", kvs.len());
-            assert!(took < TOLD, "{took:?}");
+            assert!(took < testkit::time_limit(TOLD), "{took:?}");
         }
     }
 }

@@ -273,6 +273,8 @@ fn parse(arguments: impl Iterator<Item = String>) -> Option<Arguments> {
 mod tests {
     use std::time::Duration;
 
+    use testsize::{is_full, sample, sized};
+
     use crate::campaign::How;
     use crate::plan::{Plan, Scale, Scenario};
     use crate::{campaign, shrink};
@@ -298,8 +300,8 @@ mod tests {
     }
 
     #[test]
-    fn twenty_short_seeds_hold() {
-        let campaign = campaign::run(0..20, SHORT, &EVERY_SEED);
+    fn short_seeds_hold() {
+        let campaign = campaign::run(0..sized(1, 20), SHORT, &EVERY_SEED);
         assert!(!campaign.has_failed(), "{campaign:?}");
         assert!(campaign.commits() > 0 && campaign.elections() > 0);
     }
@@ -322,7 +324,7 @@ mod tests {
 
     #[test]
     fn full_length_seeds_of_pairs_hold() {
-        assert_full_length_seeds_hold(Scenario::Pair, 30);
+        assert_full_length_seeds_hold(Scenario::Pair, sized(1, 30));
     }
 
     /// They found a cluster by themselves, and it goes through what any other does.
@@ -337,60 +339,65 @@ mod tests {
         assert!(!campaign.has_failed(), "{campaign:?}");
     }
 
+    /// Runs the seeds. At full size, each of `events` must also happen in one of them.
+    fn assert_seeds_hold(scenario: Scenario, seconds: u64, seeds: u64, events: &[&str]) {
+        let scale = Scale {
+            seconds: sized(60, seconds),
+            scenario,
+        };
+        let run = |seed| shrink::attempt(&Plan::draw(seed, scale), false).expect("it holds");
+        let happened: Vec<&str> = (0..sized(1, seeds))
+            .flat_map(|seed| run(seed).tally.into_keys())
+            .collect();
+        for what in events.iter().filter(|_| is_full()) {
+            assert!(happened.contains(what), "never seen: {what}");
+        }
+    }
+
     #[test]
     fn clusters_that_were_founded_apart_become_one() {
-        let scale = Scale {
-            seconds: 60,
-            scenario: Scenario::Sites,
-        };
-        let runs =
-            (0..10).map(|seed| shrink::attempt(&Plan::draw(seed, scale), false).expect("it holds"));
-        let happened: Vec<&str> = runs.flat_map(|run| run.tally.into_keys()).collect();
-        for what in [
+        let events = [
             "node retires",
             "sites end as one cluster",
             "copied directory",
-        ] {
-            assert!(happened.contains(&what), "never seen: {what}");
-        }
+        ];
+        assert_seeds_hold(Scenario::Sites, 60, 10, &events);
     }
 
     #[test]
     fn a_pair_that_takes_over_by_time_never_runs_its_program_twice() {
-        let scale = Scale {
-            seconds: 600,
-            scenario: Scenario::TakeOver,
-        };
-        let runs =
-            (0..30).map(|seed| shrink::attempt(&Plan::draw(seed, scale), false).expect("it holds"));
-        let happened: Vec<&str> = runs.flat_map(|run| run.tally.into_keys()).collect();
-        for what in ["a node takes over by time", "a state is set aside"] {
-            assert!(happened.contains(&what), "never seen: {what}");
-        }
+        let events = [
+            "a node takes over by time",
+            "a state is set aside",
+            "a machine is set up again",
+        ];
+        assert_seeds_hold(Scenario::TakeOver, 600, 30, &events);
     }
 
     #[test]
     fn nodes_that_only_want_a_leader_never_have_two() {
-        let scale = Scale {
-            seconds: 120,
-            scenario: Scenario::Elect,
-        };
-        let runs =
-            (0..30).map(|seed| shrink::attempt(&Plan::draw(seed, scale), false).expect("it holds"));
-        let happened: Vec<&str> = runs.flat_map(|run| run.tally.into_keys()).collect();
-        for what in [
+        let events = [
             "node retires",
             "failed work gives up the lead",
             "a leader rides out an outage",
-        ] {
-            assert!(happened.contains(&what), "never seen: {what}");
-        }
+        ];
+        assert_seeds_hold(Scenario::Elect, 120, 30, &events);
+    }
+
+    #[test]
+    fn newcomers_displace_no_keys() {
+        assert_seeds_hold(
+            Scenario::Newcomers,
+            120,
+            20,
+            &["a newcomer waits", "a program takes over"],
+        );
     }
 
     #[test]
     fn a_plant_runs_its_program_once() {
         let scale = Scale {
-            seconds: 300,
+            seconds: sized(60, 300),
             scenario: Scenario::Plant,
         };
         let mut unseen = vec![
@@ -403,7 +410,7 @@ mod tests {
         for seed in 0..200 {
             let run = shrink::attempt(&Plan::draw(seed, scale), false).expect("it holds");
             unseen.retain(|what| !run.tally.contains_key(what));
-            if seed >= 29 && unseen.is_empty() {
+            if !is_full() || seed >= 29 && unseen.is_empty() {
                 return;
             }
         }
@@ -432,8 +439,12 @@ mod tests {
     #[test]
     fn plans_that_once_failed_hold() {
         let plans = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/plans"));
-        for entry in plans.expect("the folder is there") {
-            let path = entry.expect("readable").path();
+        let mut paths: Vec<_> = plans
+            .expect("the folder is there")
+            .map(|entry| entry.expect("readable").path())
+            .collect();
+        paths.sort();
+        for path in sample(1, paths) {
             let text = std::fs::read_to_string(&path).expect("readable");
             let plan: Plan = text.parse().expect("a plan");
             if let Err(failure) = shrink::attempt(&plan, false) {

@@ -329,7 +329,7 @@ mod tests {
 
     fn survives_all(settings: &str) {
         let mut world = pair(settings);
-        for trial in world.trials() {
+        for trial in testsize::sample(1, world.trials()) {
             world.survive(trial, false);
             world.survive(trial, true);
         }

@@ -128,7 +128,7 @@ mod tests {
     #[test]
     fn a_power_cut_leaves_the_old_node_or_none() {
         let (mut old, mut new) = (0, 0);
-        for seed in 0..200 {
+        for seed in 0..testsize::sized(16, 200) {
             let cut = seed % 8;
             let disk = used(seed);
             disk.cut_power_after(cut);

@@ -559,7 +559,9 @@ mod tests {
 
     proptest! {
         #![proptest_config(ProptestConfig {
-            failure_persistence: None, ..ProptestConfig::default()
+            failure_persistence: None,
+            cases: testsize::sized(16, ProptestConfig::default().cases),
+            ..ProptestConfig::default()
         })]
 
         #[test]

@@ -60,7 +60,7 @@ pub use slow_disk::{late_disk, slow_disk};
 pub use tempfile::TempDir;
 pub use testsize::{sample, sized};
 pub use text::Text;
-pub use turn::Turn;
+pub use turn::{Turn, time_limit};
 pub use wait::{PATIENCE, wait_for, wait_for_answer, wait_for_async};
 
 /// A fresh directory, removed on drop.

@@ -2,13 +2,22 @@
 //!
 //! Most tests wait, so many run at once and need no turn. The locks are on files, so they hold between threads and
 //! between processes. A test takes at most one turn at a time: a second one could wait for the first.
+//!
+//! Only a run at full size takes turns. A sample has to pass on a machine that is busy anyway, so its time limits are
+//! generous: see [`time_limit`].
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 const QUEUE: &str = "turn-queue.lock";
 const TIMED: &str = "turn-timed.lock";
 const HEAVY: &str = "turn-heavy.lock";
+
+/// An upper bound on real time: `exact` at full size, where turns keep the machine quiet, and more in a sample.
+pub fn time_limit(exact: Duration) -> Duration {
+    testsize::sized(exact + Duration::from_secs(5), exact)
+}
 
 /// A test's turn, until it is dropped: `let _turn = Turn::timed();`.
 #[must_use = "the turn ends when it is dropped"]
@@ -19,17 +28,24 @@ pub struct Turn {
 impl Turn {
     /// For a test that fails if something takes too long. It runs beside other timed tests, and beside no heavy one.
     pub fn timed() -> Turn {
-        Turn::take(&build_dir(), &[TIMED], &[HEAVY])
+        Turn::at_full_size(&[TIMED], &[HEAVY])
     }
 
     /// For a test that keeps a core or the disk busy. It runs beside other heavy tests, and beside no timed one.
     pub fn heavy() -> Turn {
-        Turn::take(&build_dir(), &[HEAVY], &[TIMED])
+        Turn::at_full_size(&[HEAVY], &[TIMED])
     }
 
     /// For a test that is both. It runs beside no other test that has a turn.
     pub fn timed_and_heavy() -> Turn {
-        Turn::take(&build_dir(), &[TIMED, HEAVY], &[TIMED, HEAVY])
+        Turn::at_full_size(&[TIMED, HEAVY], &[TIMED, HEAVY])
+    }
+
+    fn at_full_size(joins: &[&str], avoids: &[&str]) -> Turn {
+        match testsize::is_full() {
+            true => Turn::take(&build_dir(), joins, avoids),
+            false => Turn { _locks: Vec::new() },
+        }
     }
 
     fn take(dir: &Path, joins: &[&str], avoids: &[&str]) -> Turn {
@@ -61,8 +77,6 @@ fn build_dir() -> PathBuf {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
     use crate::{eventually, temp_dir, wait_for};
 

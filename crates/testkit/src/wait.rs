@@ -2,11 +2,14 @@
 
 use std::time::{Duration, Instant};
 
+use testsize::sized;
+
 /// How long anything may take on a busy machine.
 pub const PATIENCE: Duration = Duration::from_secs(30);
 
 /// Short beside every deadline in the tests, long enough to cost no measurable CPU.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
+const LONGEST_POLL_INTERVAL: Duration = Duration::from_millis(300);
 
 /// Polls `condition` until it holds; false if it still does not at the deadline.
 ///
@@ -14,14 +17,18 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 #[must_use = "a wait whose result is dropped cannot fail"]
 pub fn wait_for(deadline: Duration, mut condition: impl FnMut() -> bool) -> bool {
     let end = Instant::now() + deadline;
+    let begun = Instant::now();
     loop {
+        let asked = Instant::now();
         if condition() {
             return true;
         }
         if Instant::now() >= end {
             return false;
         }
-        std::thread::sleep(POLL_INTERVAL);
+        // A condition that runs a command would otherwise keep a core busy.
+        let pause = (8 * asked.elapsed()).max(begun.elapsed() / 50);
+        std::thread::sleep(pause.clamp(POLL_INTERVAL, sized(LONGEST_POLL_INTERVAL, POLL_INTERVAL)));
     }
 }
 

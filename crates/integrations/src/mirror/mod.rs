@@ -978,6 +978,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(ProptestConfig::with_cases(testsize::sized(8, 256)))]
+
         #[test]
         fn a_topic_gives_its_key_back(key in prop::collection::vec(any::<u8>(), 0..40)) {
             let topic = topic_of("r/kv/", &key);

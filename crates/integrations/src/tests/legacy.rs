@@ -13,6 +13,7 @@ use crate::{
 use raft::Time;
 use replica::{Name, PresenceEvent};
 use testkit::{DEFAULT_METRIC, LegacyNode, LegacyState};
+use testsize::sample;
 
 const DELAY: Duration = Duration::from_millis(5);
 const HEARTBEAT: &str = "plant/raft/heartbeat";
@@ -436,7 +437,7 @@ fn absurd_terms_neither_win_nor_spread() {
         &digits,
     ];
     for kind in ["election", "vote", "heartbeat", "presence"] {
-        for term in terms {
+        for term in sample(2, terms) {
             let mut world = established();
             world.elect(Some("gw-2"));
             world.run(seconds(10));

@@ -160,7 +160,7 @@ fn any_change() -> impl Strategy<Value = MemberChange> {
 
 proptest! {
     #![proptest_config(ProptestConfig {
-        failure_persistence: None, cases: 2_048, ..ProptestConfig::default()
+        failure_persistence: None, cases: testsize::sized(32, 2_048), ..ProptestConfig::default()
     })]
 
     /// From any configuration, any change after any other: it is refused, or leads to what the sets

@@ -694,7 +694,7 @@ impl Pair {
 
 proptest! {
     #![proptest_config(ProptestConfig {
-        failure_persistence: None, cases: 512, ..ProptestConfig::default()
+        failure_persistence: None, cases: testsize::sized(32, 512), ..ProptestConfig::default()
     })]
 
     #[test]

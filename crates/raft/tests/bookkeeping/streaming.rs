@@ -674,7 +674,7 @@ fn receiver(terms: &[u64], same: usize, other: usize) -> Receiver {
 
 proptest! {
     #![proptest_config(ProptestConfig {
-        failure_persistence: None, cases: 256, ..ProptestConfig::default()
+        failure_persistence: None, cases: testsize::sized(32, 256), ..ProptestConfig::default()
     })]
 
     #[test]

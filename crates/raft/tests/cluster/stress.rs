@@ -960,7 +960,7 @@ fn stress() {
         return Storm::new(seed, true).run(seed);
     }
     let first = number("STRESS_FIRST").unwrap_or(0);
-    let last = first + number("STRESS_SEEDS").unwrap_or(USUAL_SEEDS);
+    let last = first + number("STRESS_SEEDS").unwrap_or(testsize::sized(5, USUAL_SEEDS));
     let next = AtomicU64::new(first);
     let failed = Mutex::new(Vec::new());
     let threads = std::thread::available_parallelism().map_or(1, usize::from);
@@ -995,7 +995,7 @@ fn stress() {
     let mut heard = HEARD.lock().expect("no one panics here");
     println!("{heard}");
     // What is too rare for so few seeds is told by a script.
-    if number("STRESS_SEEDS").is_none() {
+    if number("STRESS_SEEDS").is_none() && testsize::is_full() {
         heard.add(&script::heard());
         heard.check();
     }
@@ -1006,7 +1006,8 @@ fn stress() {
 #[test]
 fn a_voter_with_another_election_timeout_breaks_no_promise() {
     let (mut elections, mut leases) = (0, 0);
-    for seed in 0..100 {
+    let seeds = testsize::sized(5, 100);
+    for seed in 0..seeds as u64 {
         let mut storm = Storm::with(seed, false, Some((NodeKey(1), 40)));
         for _ in 0..EVENTS {
             storm.next();
@@ -1014,5 +1015,5 @@ fn a_voter_with_another_election_timeout_breaks_no_promise() {
         elections += storm.world.facts.leaders.len();
         leases += storm.world.facts.leases_claimed();
     }
-    assert!(elections > 100 && leases > 100, "{elections}, {leases}");
+    assert!(elections > seeds && leases > seeds, "{elections}, {leases}");
 }

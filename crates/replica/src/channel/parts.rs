@@ -187,6 +187,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(ProptestConfig::with_cases(testsize::sized(8, 256)))]
+
         /// Whatever the order, a body is what it was, and each part fits its packet.
         #[test]
         fn parts_make_the_body(

@@ -23,7 +23,8 @@ fn a_status_with_any_metric_is_read_as_it_was_signed() {
         incarnation: Incarnation([2; 16]),
         session: Session::first(1),
     };
-    let drawn = (1..10_000u64).map(|n| f64::from_bits(n.wrapping_mul(0x9e37_79b9_7f4a_7c15)));
+    let drawn = (1..testsize::sized(200, 10_000u64))
+        .map(|n| f64::from_bits(n.wrapping_mul(0x9e37_79b9_7f4a_7c15)));
     for metric in drawn.chain([1.0 / 3.0, 1e23, f64::MIN_POSITIVE, f64::MAX, -0.0]) {
         let Ok(metric) = Metric::new(metric) else {
             continue;

@@ -454,6 +454,8 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(ProptestConfig::with_cases(testsize::sized(8, 256)))]
+
         /// Whatever is lost, doubled, late or of another copy: what arrives is what was sent.
         #[test]
         fn a_download_survives_the_network(

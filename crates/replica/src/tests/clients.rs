@@ -92,7 +92,7 @@ fn put() -> Operation {
 fn clients_that_say_goodbye_are_forgotten() {
     let mut world = World::formed(&["a"]);
     let mut most = 0;
-    for n in 0..2_000 {
+    for n in 0..testsize::sized(100, 2_000) {
         let mut visitor = Visitor::new(n, &world);
         visitor.step(&mut world, ClientInput::Connected);
         visitor.ask(&mut world, if n % 2 == 0 { get() } else { put() });

@@ -1,6 +1,7 @@
 //! The promises of `RaftNode::elect`, and of stepping down and riding out outages in any cluster.
 
 use std::time::Duration;
+use testsize::sample;
 
 use super::auto::voters;
 use super::fleet::{Fleet, NAMES, SECOND, elect};
@@ -80,7 +81,7 @@ fn the_last_of_three_leads_within_eight_seconds() {
 
 #[test]
 fn six_clear_changes_in_a_row_are_each_followed_within_a_second() {
-    for count in [2, 3, 4, 7] {
+    for count in sample(2, [2, 3, 4, 7]) {
         let names = &NAMES[..count];
         let mut fleet = Fleet::electing().with(names);
         for best in names.iter().rev().cycle().take(6) {
@@ -104,7 +105,7 @@ fn a_better_newcomer_leads_within_two_seconds() {
 
 #[test]
 fn wide_jitter_stops_moving_the_lead_once_it_is_known() {
-    for period in [200, 1_000].map(Duration::from_millis) {
+    for period in sample(1, [200, 1_000].map(Duration::from_millis)) {
         let (mut fleet, mut dice) = (three(elect), Nonces::new(&[3; 32]));
         let mut jitter = |fleet: &mut Fleet, samples| {
             for _ in 0..samples {
@@ -157,12 +158,12 @@ fn a_node_that_steps_down_hands_over_at_once_and_stays_behind() {
         |config| config.metric = Metric::new(f64::MAX).unwrap(),
     ];
     for (setup, configure) in setups.into_iter().enumerate() {
-        for count in [2, 3, 4] {
+        for count in sample(1, [2, 3, 4]) {
             let mut fleet = Fleet::new(configure).with(&NAMES[..count]);
             fleet.set_metric("a", 1.0);
             assert_eq!(fleet.leaders(), ["a"]);
             set_availability(&mut fleet, "a", Availability::Failed);
-            for seconds in [1, 60] {
+            for seconds in sample(1, [1, 60]) {
                 fleet.run(seconds);
                 assert_eq!(fleet.leaders(), ["b"], "set-up {setup}, {count} nodes");
             }

@@ -44,7 +44,7 @@ fn said_in_a_minute(election_timeout: Duration) -> usize {
 /// measures its round trip now and then.
 #[test]
 fn thirty_idle_nodes_say_hardly_more_than_three() {
-    for timeout in [1, 8, 40] {
+    for timeout in testsize::sample(1, [40, 8, 1]) {
         let timeout = Duration::from_secs(timeout);
         let heartbeats = MINUTE.as_secs_f64() / Options::heartbeat_interval(timeout).as_secs_f64();
         let said = said_in_a_minute(timeout);

@@ -3,6 +3,7 @@
 use super::plant::{Disk, Plant, SECOND};
 use super::world::name;
 use crate::{Event, Input, Loss, PairEvent, Plan, Tiebreaker};
+use testsize::sample;
 
 /// Two claims of the program have to run out, one after the other.
 const TWO_CLAIMS: std::time::Duration = std::time::Duration::from_secs(45);
@@ -90,8 +91,8 @@ fn assert_b_goes_on(plant: &mut Plant, disk_of_b: &Disk) {
 
 #[test]
 fn a_new_disk_joins_the_intact_machine() {
-    for (plan, cases) in plans().into_iter().zip([&[0, 1, 3, 6][..], &[2, 7]]) {
-        for case in cases {
+    for (plan, cases) in sample(1, plans().into_iter().zip([&[0, 1, 3, 6][..], &[2, 7]])) {
+        for case in sample(1, cases) {
             let [is_new_first, has_keys, was_stopped] = [1, 2, 4].map(|bit| case & bit != 0);
             let mut plant = pair(&plan);
             if has_keys {
@@ -130,7 +131,7 @@ fn a_new_disk_that_has_taken_writes_keeps_them_for_the_operator() {
 
 #[test]
 fn a_new_disk_replaces_the_peer_of_a_machine_that_is_alone() {
-    for plan in plans() {
+    for plan in sample(1, plans()) {
         let mut plant = pair(&plan);
         plant.kill("a");
         plant.run(20 * SECOND);
@@ -227,7 +228,7 @@ fn pair_and_image(made: Image, plan: &Plan) -> (Plant, Disk) {
 
 /// A case is the machine that was stopped before the power cut, and whether the image boots first.
 fn old_image_loses(made: Image, plan: &Plan, cases: &[(Option<&str>, bool)]) {
-    for (away, is_image_first) in cases.iter().copied() {
+    for (away, is_image_first) in sample(1, cases.iter().copied()) {
         let (mut plant, image) = pair_and_image(made, plan);
         if let Some(who) = away {
             stop(&mut plant, who);
@@ -265,7 +266,7 @@ fn an_image_of_the_only_voter_loses() {
 
 #[test]
 fn an_image_that_cannot_lead_follows_the_intact_machine() {
-    for made in [Image::WhileBothVoted, Image::WithoutAVote] {
+    for made in sample(1, [Image::WhileBothVoted, Image::WithoutAVote]) {
         old_image_loses(made, &Plan::Auto, &[(Some("b"), true)]);
     }
 }
@@ -292,7 +293,7 @@ fn every_image_loses_in_every_order() {
 
 #[test]
 fn an_image_does_not_interrupt_the_machine_that_runs() {
-    for made in [Image::BeforeItsPeerJoined, Image::AsOnlyVoter] {
+    for made in sample(1, [Image::BeforeItsPeerJoined, Image::AsOnlyVoter]) {
         let (mut plant, image) = pair_and_image(made, &Plan::Auto);
         plant.world.unix_time = Some(1_800_000_000 * SECOND);
         plant.kill("a");
@@ -309,7 +310,7 @@ fn an_image_does_not_interrupt_the_machine_that_runs() {
 
 #[test]
 fn a_peer_that_is_only_behind_or_slow_is_not_taken_over_from() {
-    for (stopped, last) in [("a", "b"), ("b", "a")] {
+    for (stopped, last) in sample(1, [("a", "b"), ("b", "a")]) {
         let mut plant = pair(&Plan::Auto);
         stop(&mut plant, stopped);
         plant.put(last, "door");

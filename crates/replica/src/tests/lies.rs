@@ -520,13 +520,13 @@ fn act() -> BoxedStrategy<Act> {
     .boxed()
 }
 
-/// Many cases by PROPTEST_CASES; a hundred or so in every run.
+/// `PROPTEST_CASES` overrides the number of cases.
 fn cases(default: u32) -> ProptestConfig {
     let asked = std::env::var_os("PROPTEST_CASES");
     let asked = asked.and_then(|text| text.to_str()?.parse().ok());
     ProptestConfig {
         failure_persistence: None,
-        ..ProptestConfig::with_cases(asked.unwrap_or(default))
+        ..ProptestConfig::with_cases(asked.unwrap_or(testsize::sized(4, default)))
     }
 }
 

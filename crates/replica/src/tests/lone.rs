@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use testsize::sample;
 
 use super::plant::{Plant, SECOND};
 use super::take_over::{AFTER, FAILOVER, assert_whole, b_alone, pair, pair_with, take_overs};
@@ -137,7 +138,7 @@ fn a_node_yields_only_once_a_restart_would_find_no_permit() {
 /// `a` is pointed at a broker that `b` does not use. It has the old one's retained messages, or none.
 #[test]
 fn a_node_takes_nothing_over_on_another_broker() {
-    for is_copied in [false, true] {
+    for is_copied in sample(1, [false, true]) {
         let mut plant = pair();
         plant.kill("a");
         plant.run(FAILOVER);
@@ -238,7 +239,7 @@ fn a_directory_of_an_earlier_release_trusts_its_first_broker() {
 
 #[test]
 fn an_operators_word_needs_no_broker_outlasts_reboots_and_ends_with_the_peers_return() {
-    for has_peer_voted in [false, true] {
+    for has_peer_voted in sample(1, [false, true]) {
         let mut plant = if has_peer_voted { pair() } else { b_alone() };
         plant.world.stop_broker();
         plant.kill("a");
@@ -402,13 +403,16 @@ pub(super) fn outdate_files(
 #[test]
 fn after_a_shutdown_only_files_that_are_known_to_have_changed_are_old() {
     // The machine shuts down, the file changes, the broker keeps its messages, and the files count as old.
-    for (is_shutdown, has_changed, is_retained, are_old) in [
-        (true, false, true, false),
-        (true, false, false, false),
-        (true, true, true, true),
-        (false, false, true, false),
-        (false, false, false, true),
-    ] {
+    for (is_shutdown, has_changed, is_retained, are_old) in sample(
+        2,
+        [
+            (true, false, true, false),
+            (true, false, false, false),
+            (true, true, true, true),
+            (false, false, true, false),
+            (false, false, false, true),
+        ],
+    ) {
         let mut plant = pair();
         for who in ["a", "b"] {
             plant.kill(who);

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use raft::{Configuration, Durable};
+use testsize::sample;
 
 use super::auto::{config, voters};
 use super::fleet::{Fleet, NAMES, SECOND};
@@ -14,7 +15,7 @@ use crate::wire::{Operation, Transfer};
 
 #[test]
 fn each_lasting_change_is_followed_within_five_seconds() {
-    for (count, votes) in [(2, 2), (3, 3), (4, 3), (5, 5), (9, 5)] {
+    for (count, votes) in sample(1, [(2, 2), (3, 3), (4, 3), (5, 5), (9, 5)]) {
         let names = &NAMES[..count];
         let mut fleet = Fleet::electing().with(names);
         for best in names.iter().rev().cycle().take(12) {
@@ -35,7 +36,7 @@ fn each_lasting_change_is_followed_within_five_seconds() {
 
 #[test]
 fn a_newcomer_with_the_best_metric_leads_within_five_seconds() {
-    for count in 1..=7 {
+    for count in sample(2, 1..=7) {
         let mut fleet = Fleet::electing().with(&NAMES[..count]);
         fleet.start("z");
         fleet.set_metric("z", 1.0);
@@ -130,7 +131,7 @@ fn the_best_keeps_the_lead_among_nodes_with_different_election_timeouts() {
 
 #[test]
 fn jitter_moves_neither_the_lead_nor_a_vote() {
-    for period in [200, 1_000].map(Duration::from_millis) {
+    for period in sample(1, [200, 1_000].map(Duration::from_millis)) {
         let names = &NAMES[..4];
         let mut fleet = Fleet::electing().with(names);
         let state = |fleet: &Fleet| {
@@ -138,7 +139,7 @@ fn jitter_moves_neither_the_lead_nor_a_vote() {
             (replica.term(), replica.members().index)
         };
         let (before, mut dice) = (state(&fleet), Nonces::new(&[1; 32]));
-        for _ in 0..600 {
+        for _ in 0..testsize::sized(200, 600) {
             for who in names {
                 fleet.set_metric(who, 45.0 + (dice.draw() % 1_000) as f64 / 100.0);
             }

@@ -7,6 +7,7 @@ use super::world::name;
 use crate::Plan;
 use crate::state::reserved::TOKEN_FLOOR;
 use crate::state::store::Store;
+use testsize::sample;
 
 /// After a power cut `newcomer` boots with an empty disk, and runs the program.
 fn newcomer_first(names: &[&str], has_keys: bool, newcomer: &str) -> Plant {
@@ -23,7 +24,10 @@ fn newcomer_first(names: &[&str], has_keys: bool, newcomer: &str) -> Plant {
 
 #[test]
 fn a_newcomer_without_keys_joins_the_cluster_that_comes_back() {
-    for (has_keys, newcomer) in [(true, "a"), (false, "a"), (false, "b"), (false, "0-new")] {
+    for (has_keys, newcomer) in sample(
+        1,
+        [(true, "a"), (false, "a"), (false, "b"), (false, "0-new")],
+    ) {
         let mut plant = newcomer_first(&["a", "b", "c"], has_keys, newcomer);
         let lost = if newcomer == "b" { "b" } else { "a" };
         let others = ["a", "b", "c"].into_iter().filter(|who| *who != lost);
@@ -41,7 +45,7 @@ fn a_newcomer_without_keys_joins_the_cluster_that_comes_back() {
 
 #[test]
 fn a_newcomer_with_keys_keeps_them_while_the_older_cluster_goes_on() {
-    for (has_keys, newcomer) in [(true, "a"), (false, "a"), (true, "0-new")] {
+    for (has_keys, newcomer) in sample(1, [(true, "a"), (false, "a"), (true, "0-new")]) {
         let mut plant = newcomer_first(&["a", "b", "c"], has_keys, newcomer);
         plant.put(newcomer, "position");
         plant.boot("b");
@@ -70,7 +74,7 @@ fn a_newcomer_with_keys_keeps_them_while_the_older_cluster_goes_on() {
 #[test]
 fn no_order_of_booting_starts_the_program_twice() {
     let tenths = [0, 2, 5, 9, 10, 11, 15, 30, 140, 200];
-    for (b_at, c_at) in tenths.iter().flat_map(|b| [(*b, *b), (*b, b + 160)]) {
+    for (b_at, c_at) in sample(2, tenths.iter().flat_map(|b| [(*b, *b), (*b, b + 160)])) {
         let mut plant = Plant::of(&["a", "b", "c"]);
         plant.put("a", "door");
         plant.cut_power();
@@ -139,11 +143,14 @@ fn a_first_machine_does_not_wait_for_a_smaller_name_that_only_joins() {
 
 #[test]
 fn a_pair_without_keys_goes_on_after_its_voter_got_a_new_disk() {
-    for (plan, is_silent, gap) in [
-        (Plan::Auto, false, SECOND),
-        (Plan::Join, false, SECOND),
-        (Plan::Auto, true, SECOND / 20),
-    ] {
+    for (plan, is_silent, gap) in sample(
+        1,
+        [
+            (Plan::Auto, false, SECOND),
+            (Plan::Join, false, SECOND),
+            (Plan::Auto, true, SECOND / 20),
+        ],
+    ) {
         let mut plant = Plant::of(&["a", "b"]);
         plant.kill("b");
         plant.run(20 * SECOND);

@@ -214,7 +214,7 @@ fn a_take_over_by_an_empty_node_starts_a_new_cluster() {
 
 #[test]
 fn a_machine_that_is_set_up_again_never_works_beside_its_former_peer() {
-    for (rebuilt, broker_forgets) in [("a", false), ("a", true), ("z", true)] {
+    for (rebuilt, broker_forgets) in testsize::sample(2, [("a", false), ("a", true), ("z", true)]) {
         let mut plant = pair();
         ["a", "b"].iter().for_each(|who| plant.kill(who));
         if broker_forgets {

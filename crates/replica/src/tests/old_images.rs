@@ -1,6 +1,7 @@
 //! A data directory is put back from an old copy: no node gives up a committed entry for it.
 
 use raft::Raft;
+use testsize::sample;
 
 use super::auto::voters;
 use super::plant::{Disk, Plant, SECOND};
@@ -33,13 +34,16 @@ fn grown(others: &[&str], image_has_keys: bool, restarts: u32) -> (Plant, Disk) 
 /// With one restart the image leads the same term as the real history did, with three a lower one.
 #[test]
 fn an_intact_majority_goes_on_beside_an_old_image_of_the_founder() {
-    for (has_keys, restarts, writes) in [
-        (false, 0, 0),
-        (false, 1, 0),
-        (true, 1, 40),
-        (true, 3, 0),
-        (true, 0, 40),
-    ] {
+    for (has_keys, restarts, writes) in sample(
+        1,
+        [
+            (false, 0, 0),
+            (false, 1, 0),
+            (true, 1, 40),
+            (true, 3, 0),
+            (true, 0, 40),
+        ],
+    ) {
         let (mut plant, image) = grown(&["b", "c"], has_keys, restarts);
         plant.cut_power();
         plant.boot_from(image);
@@ -73,8 +77,8 @@ fn an_intact_majority_goes_on_beside_an_old_image_of_the_founder() {
 
 #[test]
 fn the_second_machine_of_a_pair_keeps_its_keys() {
-    for restarts in [0, 1] {
-        for is_running in [false, true] {
+    for restarts in sample(1, [0, 1]) {
+        for is_running in sample(1, [false, true]) {
             let (mut plant, image) = grown(&["b"], false, restarts);
             let kept = plant.disk("b").durable.entries;
             match is_running {
@@ -132,7 +136,7 @@ fn the_right_disk_is_followed_again() {
 /// The image has written so much that it no longer has the entry that it is asked about.
 #[test]
 fn an_old_image_that_has_compacted_its_log_overwrites_nothing() {
-    for restarts in [0, 1] {
+    for restarts in sample(1, [0, 1]) {
         let (mut plant, mut image) = grown(&["b"], false, restarts);
         let kept = plant.disk("b").durable.entries;
         plant.cut_power();
@@ -155,7 +159,7 @@ fn an_old_image_that_has_compacted_its_log_overwrites_nothing() {
 /// The image is of the last machine that was stopped, so it knows all members and is the only voter.
 #[test]
 fn the_history_that_more_nodes_follow_goes_on() {
-    for image_of in ["a", "b", "c"] {
+    for image_of in sample(1, ["a", "b", "c"]) {
         let mut plant = Plant::of(&["a", "b", "c"]);
         plant.put("a", "old");
         let others: Vec<&str> = ["a", "b", "c"]
@@ -200,7 +204,7 @@ fn a_pair_keeps_the_one_key_that_was_written_after_the_image() {
 /// The image leads the term of the intact node's last entry, so its appends fit, and its answer is lost.
 #[test]
 fn no_entry_of_an_old_image_is_taken_before_it_has_answered() {
-    for version in [VERSION, UNCHAINED] {
+    for version in sample(1, [VERSION, UNCHAINED]) {
         let (mut plant, mut image) = grown(&["b"], false, 1);
         image.config.frame_version = version;
         let kept = plant.disk("b").durable.entries;
@@ -273,7 +277,7 @@ fn an_uncommitted_entry_of_a_second_leader_is_noticed() {
 
 #[test]
 fn no_new_node_fetches_the_entry_of_a_second_leader() {
-    for version in [VERSION, UNCHAINED] {
+    for version in sample(1, [VERSION, UNCHAINED]) {
         let mut plant = with_two_leaders_in_a_term(3, version);
         for who in ["d", "e", "f", "g"] {
             let disk = plant.empty_disk(who, |_| ());
@@ -292,7 +296,7 @@ fn no_new_node_fetches_the_entry_of_a_second_leader() {
 
 #[test]
 fn an_entry_of_a_second_leader_is_never_applied() {
-    for writes in [3, 200] {
+    for writes in sample(1, [3, 200]) {
         let mut plant = with_two_leaders_in_a_term(writes, VERSION);
         // Neither its own restart nor another leader makes it follow.
         for restarted in [&[][..], &["c"], &["a", "b"]] {

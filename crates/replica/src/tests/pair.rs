@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raft::Raft;
+use testsize::sample;
 
 use super::plant::{Plant, SECOND};
 use super::world::name;
@@ -82,7 +83,7 @@ fn fences(plant: &Plant, who: &str) -> usize {
 
 #[test]
 fn either_machine_may_fail_again_and_again() {
-    for is_listed in [false, true] {
+    for is_listed in sample(1, [false, true]) {
         let mut plant = pair(Tiebreaker::Broker, is_listed);
         for (failing, is_killed) in [("a", false), ("b", true), ("b", false), ("a", true)] {
             plant.put(failing, "gate");
@@ -161,7 +162,7 @@ fn a_pair_on_a_slow_link_with_slow_cards_stays_together_and_fails_over() {
 
 #[test]
 fn a_node_that_is_stopped_passes_its_vote_on_and_is_not_fenced() {
-    for is_listed in [false, true] {
+    for is_listed in sample(1, [false, true]) {
         let mut plant = pair(Tiebreaker::Fence, is_listed);
         for stopping in ["a", "b", "b", "a"] {
             plant.stop_program(stopping);
@@ -179,8 +180,8 @@ fn a_node_that_is_stopped_passes_its_vote_on_and_is_not_fenced() {
 /// The stall outlasts the transfer, so the node that stops is elected again and has to start over.
 #[test]
 fn a_leader_that_stops_while_its_peer_stalls_is_not_fenced() {
-    for is_listed in [false, true] {
-        for stall_ms in [1_000, 1_300, 1_600, 1_900] {
+    for is_listed in sample(1, [false, true]) {
+        for stall_ms in sample(1, [1_000, 1_300, 1_600, 1_900]) {
             let mut plant = pair(Tiebreaker::Fence, is_listed);
             let peer = other(leader(&plant));
             stop_leader_during_stall(&mut plant, Duration::from_millis(stall_ms));
@@ -315,7 +316,7 @@ fn machines_that_boot_one_after_the_other_stay_together() {
 
 #[test]
 fn a_machine_that_has_booted_waits_for_its_peer_or_an_operator() {
-    for kind in [Tiebreaker::Broker, Tiebreaker::Fence] {
+    for kind in sample(1, [Tiebreaker::Broker, Tiebreaker::Fence]) {
         let mut plant = pair(kind, false);
         take_over(&mut plant, "b");
         assert_eq!(voters(&plant, "b"), ["a", "b"], "nothing is missing");
@@ -370,7 +371,7 @@ fn the_node_that_an_operator_chose_goes_on_when_one_with_more_writes_returns() {
 
 #[test]
 fn two_that_a_split_broker_let_go_on_stop_when_they_meet() {
-    for chosen in ["a", "b"] {
+    for chosen in sample(1, ["a", "b"]) {
         let mut plant = pair(Tiebreaker::Broker, false);
         // Each has led before, so each has once compared its log with the other's.
         let to = Some(other(leader(&plant)).to_owned());

@@ -47,6 +47,8 @@ struct Program {
     is_queued: bool,
     runs: bool,
     asked: Option<(Token, Time)>,
+    /// When a waiting program next asks whether it is first.
+    polls_at: Time,
 }
 
 impl Program {
@@ -248,7 +250,14 @@ impl Plant {
                 self.starts.push((who.to_owned(), token));
             }
         }
+        // Each poll is a write, so a sample polls at every step only while no program runs.
+        if !others.is_empty() && now < program.polls_at {
+            return;
+        }
         let request = program.next_request(now);
+        if program.is_queued && !program.runs {
+            program.polls_at = now + testsize::sized(2 * SECOND, Duration::ZERO);
+        }
         program.asked = request.map(|request| (world.submit(who, request, SECOND), now));
     }
 

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use raft::{Durable, NodeKey};
+use testsize::sample;
 
 use super::auto::{config, start, voters};
 use super::world::{World, name, save};
@@ -40,7 +41,10 @@ fn machines_that_stop_together_survive_the_loss_of_any_one() {
         &["d", "c", "b", "a"],
         &["e", "a", "d", "b", "c"],
     ];
-    for (order, gap) in orders.iter().flat_map(|order| gaps.map(|gap| (order, gap))) {
+    for (order, gap) in sample(
+        2,
+        orders.iter().flat_map(|order| gaps.map(|gap| (order, gap))),
+    ) {
         let before = power_down(order, gap);
         for missing in *order {
             let mut world = World::second();

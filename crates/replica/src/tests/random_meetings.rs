@@ -156,7 +156,9 @@ fn meet(seed: u64) -> bool {
 )]
 fn random_meetings_end_as_one_cluster() {
     let seeds = std::env::var("FOUNDING_SEEDS").ok();
-    let seeds = seeds.map_or(4, |seeds| seeds.parse().expect("a number of seeds"));
+    let seeds = seeds.map_or(testsize::sized(1, 4), |seeds| {
+        seeds.parse().expect("a number of seeds")
+    });
     let two = (0..seeds).filter(|seed| meet(*seed)).count();
     println!("{seeds} meetings; two clusters with keys of users were left {two} times");
 }

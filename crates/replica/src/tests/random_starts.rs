@@ -111,7 +111,9 @@ fn live(seed: u64) -> usize {
 )]
 fn random_starts_end_as_one_cluster() {
     let seeds = std::env::var("FOUNDING_SEEDS").ok();
-    let seeds = seeds.map_or(20, |seeds| seeds.parse().expect("a number of seeds"));
+    let seeds = seeds.map_or(testsize::sized(2, 20), |seeds| {
+        seeds.parse().expect("a number of seeds")
+    });
     let retired: usize = (0..seeds).map(live).sum();
     println!("{seeds} starts; {retired} nodes had begun in a cluster that ended");
 }

@@ -1,6 +1,7 @@
 //! Clusters without keys that have lost their majority, and whose nodes may found a new one.
 
 use std::time::Duration;
+use testsize::sample;
 
 use super::auto::voters;
 use super::fleet::{Fleet, NAMES, SECOND};
@@ -54,7 +55,7 @@ fn the_last_two_of_five_have_one_leader() {
 
 #[test]
 fn nodes_that_have_a_new_name_at_each_start_have_one_leader() {
-    for count in [1, 2, 3, 5] {
+    for count in sample(2, [1, 2, 3, 5]) {
         let names = |round: u32| (0..count).map(move |place| format!("n{place}-{round}"));
         let first: Vec<String> = names(0).collect();
         let mut fleet = Fleet::of(&first.iter().map(String::as_str).collect::<Vec<_>>());
@@ -191,7 +192,7 @@ const SEEDS: u64 = 60;
 
 #[test]
 fn after_random_faults_the_best_metric_leads_and_never_two() {
-    for seed in 0..SEEDS {
+    for seed in sample(2, 0..SEEDS) {
         let mut bytes = [0; 32];
         bytes[..8].copy_from_slice(&u64::to_be_bytes(seed));
         let mut dice = Nonces::new(&bytes);

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use raft::{Durable, NodeKey};
+use testsize::sample;
 
 use super::auto::{begin_anew, config, start, voters};
 use super::meeting::{Sites, is_exclusive};
@@ -56,11 +57,14 @@ fn is_troubled(world: &World, who: &str) -> bool {
 /// Of two that hold nothing the one whose founder has the greater name ends, and its nodes join the other.
 #[test]
 fn two_empty_clusters_become_one() {
-    for (here, there, votes) in [
-        (&["a"][..], &["x"][..], 1),
-        (&["a", "b"], &["x"], 3),
-        (&["a", "b", "c"], &["x", "y"], 5),
-    ] {
+    for (here, there, votes) in sample(
+        1,
+        [
+            (&["a"][..], &["x"][..], 1),
+            (&["a", "b"], &["x"], 3),
+            (&["a", "b", "c"], &["x", "y"], 5),
+        ],
+    ) {
         let mut sites = founded(here, there);
         sites.bridge();
         assert_eq!(run(&mut sites, 60), (0, there.len()), "{here:?} {there:?}");
@@ -133,9 +137,10 @@ fn a_write_during_the_end_is_not_lost() {
     }
     let ended = sites.there.now.since(met_at);
     let shortly_before = (0..8).map(|hops| ended - hops * HOP);
-    let coarsely = (7..11).map(|seconds| seconds * SECOND);
+    // Only a write from before the cluster has yielded is acknowledged.
+    let coarsely = [0, 7, 8, 9, 10].into_iter().map(|seconds| seconds * SECOND);
     let (mut kept, mut refused) = (0, 0);
-    for after in coarsely.chain(shortly_before) {
+    for after in sample(2, coarsely.chain(shortly_before)) {
         let mut sites = meet();
         sites.run(after);
         let write = Write::put("door", "v");

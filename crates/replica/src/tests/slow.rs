@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use raft::{Durable, NodeKey, Options, Settings};
+use testsize::sample;
 
 use super::world::{World, cluster_key, name};
 use crate::replica::{Config, Event, Input, Limit, TooShort};
@@ -128,7 +129,7 @@ fn with_election_timeout(timeout: Duration) -> World {
 
 #[test]
 fn three_nodes_that_start_on_a_slow_link_found_one_cluster_and_keep_one_leader() {
-    for round_trip in ROUND_TRIPS {
+    for round_trip in sample(1, ROUND_TRIPS) {
         let mut world = World::empty();
         world.set_round_trip(&ABC, round_trip);
         ABC.into_iter().for_each(|node| world.start_unlisted(node));
@@ -149,7 +150,7 @@ fn two_nodes_found_one_cluster_whichever_link_is_slow_and_whichever_starts_first
     let links = [(1_500, 1_500), (600, 600), (0, 1_500), (1_500, 0)];
     for (first, second) in [("a", "b"), ("b", "a")] {
         for (of_first, of_second) in links {
-            for later in (0..20_000).step_by(700) {
+            for later in sample(2, (0..20_000).step_by(700)) {
                 let mut world = World::empty();
                 world.set_round_trip(&[first], ms(of_first));
                 world.set_round_trip(&[second], ms(of_second));

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use raft::{Entry, Payload, Raft, RequestNumber};
+use testsize::sample;
 
 use super::lone::outdate_files;
 use super::plant::{Disk, Plant, SECOND};
@@ -76,10 +77,13 @@ fn cut_off(plant: &mut Plant, who: &'static str) {
 
 #[test]
 fn after_a_power_cut_the_machine_that_returns_goes_on_and_the_other_joins_it_later() {
-    for (kind, first, second) in [
-        (Tiebreaker::Broker, "a", "b"),
-        (Tiebreaker::Fence, "b", "a"),
-    ] {
+    for (kind, first, second) in sample(
+        1,
+        [
+            (Tiebreaker::Broker, "a", "b"),
+            (Tiebreaker::Fence, "b", "a"),
+        ],
+    ) {
         let mut plant = pair_with(kind, kind == Tiebreaker::Fence, [Some(AFTER); 2]);
         plant.cut_power();
         plant.boot(first);
@@ -130,7 +134,7 @@ fn assert_b_sets_its_write_aside(plant: &mut Plant, disk: Disk) {
 
 #[test]
 fn a_write_that_the_peer_acknowledged_in_its_last_moment_is_kept() {
-    for has_waited_for_peer in [false, true] {
+    for has_waited_for_peer in sample(1, [false, true]) {
         let mut plant = pair();
         plant.stop_programs();
         let (to, from) = (Some("b".to_owned()), None);

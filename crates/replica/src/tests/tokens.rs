@@ -1,6 +1,7 @@
 //! Disks that have gone back give out no token a second time, if the broker or a clock can tell.
 
 use std::time::Duration;
+use testsize::sample;
 
 use super::plant::{Disk, Plant, SECOND};
 use super::world::name;
@@ -50,7 +51,7 @@ fn term(plant: &Plant, who: &str) -> u64 {
 
 #[test]
 fn an_old_image_continues_above_the_tokens_of_its_original() {
-    for unix_time in [None, Some(TODAY)] {
+    for unix_time in sample(1, [None, Some(TODAY)]) {
         for names in [&["a"][..], &["a", "b", "c"]] {
             let mut plant = plant(names, unix_time);
             let images: Vec<Disk> = names.iter().map(|who| plant.disk(who)).collect();
@@ -69,7 +70,7 @@ fn an_old_image_continues_above_the_tokens_of_its_original() {
 /// The second backup is of a restored cluster, whose tokens are far ahead of the time of day.
 #[test]
 fn a_backup_that_is_restored_twice_repeats_no_token() {
-    for unix_time in [None, Some(TODAY)] {
+    for unix_time in sample(1, [None, Some(TODAY)]) {
         let mut plant = plant(&["a"], unix_time);
         for _ in 0..2 {
             let backup = plant.disk("a");
@@ -121,7 +122,10 @@ fn a_skip_ends_no_claim() {
 #[test]
 fn wrong_clocks_leave_tokens_exact_and_a_right_one_of_use() {
     let mut plant = plant(&["a"], Some(TODAY));
-    for wrong in [Duration::ZERO, 250 * YEAR, 8_000 * YEAR, 300_000 * YEAR] {
+    for wrong in sample(
+        2,
+        [Duration::ZERO, 250 * YEAR, 8_000 * YEAR, 300_000 * YEAR],
+    ) {
         for unix_time in [wrong, TODAY] {
             plant.world.unix_time = Some(unix_time);
             restart(&mut plant, &["a"]);
@@ -176,7 +180,7 @@ fn a_revision_that_another_client_has_written_is_not_believed() {
 /// Neither machine hears the other between the two take-overs.
 #[test]
 fn the_later_of_two_take_overs_has_the_higher_floor_and_term() {
-    for unix_time in [None, Some(TODAY)] {
+    for unix_time in sample(1, [None, Some(TODAY)]) {
         for order in [["a", "b"], ["b", "a"]] {
             let mut plant = plant(&["a", "b"], unix_time);
             plant.put("a", "door");

@@ -412,7 +412,7 @@ fn range() -> impl Strategy<Value = RangeDraw> {
 
 proptest! {
     #![proptest_config(ProptestConfig {
-        cases: 1_000,
+        cases: testsize::sized(20, 1_000),
         failure_persistence: None,
         ..ProptestConfig::default()
     })]

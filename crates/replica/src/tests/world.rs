@@ -74,6 +74,8 @@ pub(super) struct World {
 pub(super) struct Node {
     pub(super) config: Config,
     pub(super) replica: Replica,
+    /// The replica's deadline after its last step, cached because it is costly to compute.
+    deadline: Option<Time>,
     pub(super) formation: Option<Bytes>,
     /// A formation record on its way to a slow disk.
     saving: Option<Bytes>,
@@ -209,6 +211,7 @@ impl World {
         config.bequest = crate::Bequest::default();
         let node = Node {
             config,
+            deadline: replica.next_deadline(),
             replica,
             formation,
             saving: None,
@@ -329,7 +332,7 @@ impl World {
         let end = self.now + duration;
         loop {
             let running = self.nodes.values().filter(|node| !node.down);
-            let deadlines = running.filter_map(|node| node.replica.next_deadline());
+            let deadlines = running.filter_map(|node| node.deadline);
             let delivery = self.queue.front().map(|(at, _)| *at);
             let delayed = self.delays.next_arrival();
             let next = deadlines
@@ -349,7 +352,7 @@ impl World {
             }
             let due: Vec<Name> = self.nodes.keys().cloned().collect();
             for who in due {
-                let deadline = self.nodes[&who].replica.next_deadline();
+                let deadline = self.nodes[&who].deadline;
                 if deadline.is_some_and(|at| at <= self.now) {
                     self.step(&who, vec![Input::Tick]);
                 }
@@ -536,6 +539,8 @@ impl World {
                 }
             }
         }
+        let node = self.nodes.get_mut(who).unwrap();
+        node.deadline = node.replica.next_deadline();
         for publish in &published {
             self.publish(publish.clone());
         }

@@ -714,7 +714,7 @@ impl World {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 1_000, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: testsize::sized(32, 1_000), failure_persistence: None, ..ProptestConfig::default() })]
 
     /// Whatever happens when, and however long mqraft is stopped: no program is alive at the moment
     /// when another may start, none is started without a live claim, and the claim is given up last.

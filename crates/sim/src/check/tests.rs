@@ -94,6 +94,7 @@ pub(crate) const RUN: &str = include_str!("../../plans/what_checkers_are_tried_o
 macro_rules! cases {
     ($($case:ident),* $(,)?) => {
         let cases: &[(&str, fn())] = &[$((stringify!($case), $case)),*];
+        let cases = testsize::sample(3, cases);
         let failed = cases.iter().filter(|(_, case)| panic::catch_unwind(case).is_err());
         let failed: Vec<&str> = failed.map(|(name, _)| *name).collect();
         assert!(failed.is_empty(), "cases that failed: {failed:#?}");

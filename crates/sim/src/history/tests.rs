@@ -1,6 +1,7 @@
 //! What callers of a real run were told, with one answer altered.
 
 use std::panic::{self, AssertUnwindSafe};
+use std::sync::OnceLock;
 
 use replica::Written;
 
@@ -9,6 +10,7 @@ use crate::check::tests::RUN;
 use crate::world::World;
 
 /// A run that is over.
+#[derive(Clone)]
 pub(crate) struct Run {
     pub(crate) history: History,
     stores: Vec<(Name, u64, Readings)>,
@@ -26,6 +28,11 @@ pub(crate) fn objects(checker: Checker, check: impl FnOnce()) {
 
 impl Run {
     pub(crate) fn lived() -> Run {
+        static RUN: OnceLock<Run> = OnceLock::new();
+        RUN.get_or_init(Run::live).clone()
+    }
+
+    fn live() -> Run {
         // Callers wait longer: a search for an order then comes to an end.
         let plan = RUN.replace("operation_every 0.030000", "operation_every 0.300000");
         assert_ne!(plan, RUN, "the plan says how often callers call");

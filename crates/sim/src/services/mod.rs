@@ -280,8 +280,8 @@ fn a_program_that_fails_on_three_machines_does_not_bounce() {
 }
 
 #[test]
-fn fifty_seeds_hold() {
-    assert_eq!(run(0..50, false), [0; 0]);
+fn random_seeds_hold() {
+    assert_eq!(run(0..testsize::sized(1, 50), false), [0; 0]);
 }
 
 /// The failed machine's entry in the queue reaches the sound standby before its record does.

@@ -56,7 +56,7 @@ fn any_flipped_byte_is_rot_or_makes_no_difference() {
         let whole = disk.read(&name).expect("listed");
         // The chunks of a snapshot are all alike.
         let step = if name.starts_with("snap") { 97 } else { 1 };
-        for at in (0..whole.len()).step_by(step) {
+        for at in testsize::sample(60, (0..whole.len()).step_by(step)) {
             for mask in [0x80, whole[at].max(1)] {
                 flips += 1;
                 disk.rot(&name, at as u64, mask);
@@ -165,7 +165,9 @@ fn a_newer_format_is_told_from_damage() {
 
 proptest! {
     #![proptest_config(ProptestConfig {
-        failure_persistence: None, ..ProptestConfig::default()
+        failure_persistence: None,
+        cases: testsize::sized(16, ProptestConfig::default().cases),
+        ..ProptestConfig::default()
     })]
 
     #[test]

@@ -341,7 +341,7 @@ fn a_failed_sync_closes_the_store_for_good() {
 #[test]
 fn a_full_disk_is_named_and_costs_nothing_acknowledged() {
     // The disk is full at another step each time, also while a snapshot is saved.
-    let capacities = (15_000..35_000).step_by(37);
+    let capacities = (15_000..35_000).step_by(testsize::sized(999, 37));
     for (capacity, with_snapshots) in capacities.flat_map(|c| [(c, false), (c, true)]) {
         let (disk, mut store) = written(&[]);
         disk.set_capacity(Some(capacity));

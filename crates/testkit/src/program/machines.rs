@@ -65,9 +65,10 @@ impl Bench {
     /// A voter has just gone. Asserts that writes go on for as long as another voter's stop would count as a power-down.
     pub fn write_until_a_stop_is_no_power_down(&self) {
         let since = Instant::now();
-        while since.elapsed() <= TOGETHER {
+        crate::eventually!(|| {
             self.ask_ok("put door open");
-        }
+            since.elapsed() > TOGETHER
+        });
     }
 
     /// All starts of the program, in order. Fails if two have overlapped.

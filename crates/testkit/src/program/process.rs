@@ -116,6 +116,31 @@ impl Process {
         eventually!(condition, "{}: {}", self.words, self.log());
     }
 
+    /// Waits until it logs `words`, and asserts that every program that it started before has ended by then.
+    #[track_caller]
+    pub fn expect_programs_to_end_before(&self, words: &str) {
+        self.expect_log(words);
+        let log = self.log();
+        let (before, _) = log.split_once(words).expect("it was logged");
+        let starts: Vec<&str> = before
+            .split("program started, process group ")
+            .skip(1)
+            .collect();
+        assert!(!starts.is_empty(), "{log}");
+        for since in starts {
+            let pid = since
+                .split_whitespace()
+                .next()
+                .and_then(|it| Pid::from_raw(it.parse().ok()?));
+            assert!(is_dead(pid.expect("a pid")), "{log}");
+            // On a busy machine the watchdog may be the first to stop it.
+            assert!(
+                since.contains("program ended") || since.contains("program stopped"),
+                "{log}"
+            );
+        }
+    }
+
     /// Waits for the end, and asserts the exit code.
     #[track_caller]
     pub fn expect_exit(&mut self, code: i32) {

@@ -1,16 +1,19 @@
-//! A client that writes without pause, and may see no failure.
+//! A client that keeps writing, and may see no failure.
 
 use std::fs;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use raft_over_mqtt::{KeyFile, KeyRing, Mqtt, Remote};
 
 use super::Bench;
 use crate::{PATIENCE, runtime};
+
+/// Limits the load in a sample, where other tests run beside the writer.
+const SAMPLE_PACE: Duration = Duration::from_millis(25);
 
 /// Writes `key-0`, `key-1` and so on, one after the other, until it is stopped. A failed write fails the test.
 pub struct Writer {
@@ -62,6 +65,9 @@ impl Writer {
                 put.unwrap_or_else(|error| panic!("write {n} failed: {error}"));
                 slowest.fetch_max(took, Ordering::Relaxed);
                 written.store(n + 1, Ordering::Relaxed);
+                if !testsize::is_full() {
+                    tokio::time::sleep(SAMPLE_PACE).await;
+                }
             }
             remote.close().await;
         };

@@ -77,7 +77,7 @@ fn run_plant(round_trip: Duration, has_witness: bool, time: Duration) -> (String
 fn the_program_keeps_running_on_slow_links() {
     let (seconds, round_trips): (u64, &[u64]) = match std::env::var("MQRAFT_MOBILE_SECONDS") {
         Ok(seconds) => (seconds.parse().unwrap(), &[100, 300, 600, 1_500]),
-        Err(_) => (30, &[600]),
+        Err(_) => (testkit::sized(10, 30), &[600]),
     };
     let time = Duration::from_secs(seconds);
     let plants = round_trips

@@ -39,5 +39,5 @@ fn three_quiet_nodes_publish_once_a_second_at_most_and_fail_over_at_once() {
     bench.run_ok(&put);
     let took = killed.elapsed();
     println!("{rate:.2} publishes a second; a write was done {took:.0?} after kill -9");
-    assert!(took < REPLACED, "{took:?}");
+    assert!(took < testkit::time_limit(REPLACED), "{took:?}");
 }

@@ -135,7 +135,7 @@ fn of_two_sites_that_meet_one_runs_its_program() {
         let dir = benches[n].path(id).display().to_string();
         let connection = benches[n].insecure();
         benches[n].process(&format!(
-            "run --auto --id {id} --data-dir {dir} --grace 200ms --ttl 3500ms {connection} -- sleep 600"
+            "run --auto --id {id} --data-dir {dir} --grace 200ms --ttl 8s {connection} -- sleep 600"
         ))
     };
     let (a, x) = (site(0, "a"), site(1, "x"));
@@ -146,11 +146,10 @@ fn of_two_sites_that_meet_one_runs_its_program() {
         bridge.bridge(bench.mosquitto())
     });
     let _bridge = bridge.start();
-    x.expect_log("program ended");
-    x.expect_log("joining the cluster of a");
+    x.expect_programs_to_end_before("joining the cluster of a");
     let log = x.log();
     let (before, _) = log.split_once("joining the cluster of a").expect("it did");
-    assert!(before.contains("program ended"), "{log}");
+
     // It stands in line there, and has given up what it held in the cluster that has ended: nothing of a's.
     let leases = format!("lease list -o json {}", benches[0].insecure());
     let are_two = wait_for(PATIENCE, || {

@@ -63,7 +63,10 @@ fn all_voters_are_replaced_under_load() {
     let longest = Duration::from_micros(writer.longest.load(Ordering::Relaxed));
     let written = writer.stop();
     println!("{written} writes, the longest took {longest:?}");
-    assert!(longest < PAUSE, "a write took {longest:?}");
+    assert!(
+        longest < testkit::time_limit(PAUSE),
+        "a write took {longest:?}"
+    );
     assert_holds(&bench, 0..written);
 }
 

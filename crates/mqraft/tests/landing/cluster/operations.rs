@@ -335,7 +335,7 @@ fn a_key_is_rotated_under_load_without_an_outage() {
     let written = writer.stop();
     eprintln!("{written} writes, the longest took {longest:?}");
     assert!(
-        longest < Duration::from_secs(1),
+        longest < testkit::time_limit(Duration::from_secs(1)),
         "no write waits for an election: {longest:?}"
     );
     assert_eq!(

@@ -82,7 +82,7 @@ fn every_measure_answers_and_leaves_a_shared_broker_as_it_was() {
 fn without_a_broker_it_brings_one_along() {
     let _turn = testkit::Turn::timed_and_heavy();
     let bench = Bench::without_broker();
-    for (measure, floor, ours) in MEASURES {
+    for (measure, floor, ours) in testkit::sample(1, MEASURES) {
         let text = run(&bench, &format!("bench {measure}"))
             .expect_exit(0)
             .stdout;

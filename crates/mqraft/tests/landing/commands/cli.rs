@@ -499,7 +499,7 @@ fn a_node_without_a_broker_ends_when_told() {
     let told = Instant::now();
     node.expect_exit_on(Signal::TERM, 0);
     assert!(
-        told.elapsed() < Duration::from_secs(1),
+        told.elapsed() < testkit::time_limit(Duration::from_secs(1)),
         "{:?}",
         told.elapsed()
     );

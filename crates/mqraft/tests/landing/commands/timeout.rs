@@ -73,7 +73,10 @@ fn no_command_waits_longer_for_a_broker_that_accepts_and_is_silent() {
     }
     // Each by itself takes 2 s; so many at once have to share the processor.
     let took = begun.elapsed();
-    assert!(took < Duration::from_secs(2) + 3 * SLACK, "{took:?}");
+    assert!(
+        took < testkit::time_limit(Duration::from_secs(2) + 3 * SLACK),
+        "{took:?}"
+    );
 }
 
 /// Connecting and asking share the time; neither gets the whole of it.
@@ -101,7 +104,7 @@ fn a_broker_that_appears_late_leaves_the_rest_of_the_time() {
         let code = command.exit_code();
         let took = begun.elapsed();
         assert!(
-            took < Duration::from_secs(6) + DIAGNOSIS + SLACK,
+            took < testkit::time_limit(Duration::from_secs(6) + DIAGNOSIS + SLACK),
             "{took:?}: {}",
             command.words
         );
@@ -120,7 +123,10 @@ fn a_broker_that_dies_on_the_way_is_named_and_costs_no_more_time() {
     bench.broker().kill();
     let code = put.exit_code();
     let took = begun.elapsed();
-    assert!(took < Duration::from_secs(3) + SLACK, "{took:?}");
+    assert!(
+        took < testkit::time_limit(Duration::from_secs(3) + SLACK),
+        "{took:?}"
+    );
     assert_eq!(code, Some(4), "{}", put.log());
     put.assert_logged("the session with the broker had ended");
 }
@@ -133,7 +139,10 @@ fn a_lock_that_does_not_wait_keeps_its_time_without_a_cluster() {
     let words = "lock press --no-wait --timeout 2s";
     let answer = bench.ask(&format!("{words} -- true"));
     let took = begun.elapsed();
-    assert!(took < Duration::from_secs(2) + 2 * SLACK, "{took:?}");
+    assert!(
+        took < testkit::time_limit(Duration::from_secs(2) + 2 * SLACK),
+        "{took:?}"
+    );
     answer.expect_exit(4);
 }
 
@@ -158,7 +167,10 @@ fn a_goodbye_takes_no_longer_than_the_rest_of_the_time() {
     let code = status.exit_code();
     let took = begun.elapsed();
     bench.broker().cont();
-    assert!(took < Duration::from_secs(2) + SLACK, "{took:?}");
+    assert!(
+        took < testkit::time_limit(Duration::from_secs(2) + SLACK),
+        "{took:?}"
+    );
     assert_eq!(code, Some(4), "{}", status.log());
 }
 
@@ -180,7 +192,7 @@ fn a_missing_majority_is_named_within_a_second_more() {
     let took = begun.elapsed();
     answer.assert_stderr_has(told);
     assert!(
-        took < Duration::from_secs(2) + DIAGNOSIS + SLACK,
+        took < testkit::time_limit(Duration::from_secs(2) + DIAGNOSIS + SLACK),
         "{took:?}"
     );
 }

@@ -33,7 +33,7 @@ fn who_is_not_let_in_is_told_why() {
     let since = Instant::now();
     let hung = bench.run(&format!("{words} --timeout 1s")).expect_exit(3);
     assert!(
-        since.elapsed() < Duration::from_secs(5),
+        since.elapsed() < testkit::time_limit(Duration::from_secs(5)),
         "{:?}",
         since.elapsed()
     );

@@ -56,7 +56,7 @@ fn a_silent_clients_will_is_waited_for_if_asked() {
     });
     let after = after.expect("it was looked at").expect("it came");
     assert!(
-        after >= Duration::from_secs(1) && after < Duration::from_secs(12),
+        after >= Duration::from_secs(1) && after < testkit::time_limit(Duration::from_secs(12)),
         "{after:?}"
     );
 }
@@ -72,7 +72,10 @@ fn it_ends_in_time() {
     let report = examine(doctor(at(&path.url())).timeout(given));
     let took = since.elapsed();
     // Its connections may still be on their way out.
-    assert!(took < given + Duration::from_secs(3), "{took:?}");
+    assert!(
+        took < testkit::time_limit(given + Duration::from_secs(3)),
+        "{took:?}"
+    );
     let left_out = |finding: &Finding| matches!(finding, Finding::NoTime(_));
     assert!(report.findings.iter().any(left_out), "{report:?}");
     assert!(!report.is_complete());

@@ -27,7 +27,7 @@ const KEY: &str = "door";
 
 /// Lives through so many starts, several at a time.
 fn campaign(usual: u64, live: impl Fn(u64) + Sync) {
-    let count = number_from_env("MQRAFT_FOUNDINGS", usual);
+    let count = number_from_env("MQRAFT_FOUNDINGS", testkit::sized(1, usual));
     let first = number_from_env("MQRAFT_FOUNDING_SEED", 1);
     let lanes = number_from_env("MQRAFT_FOUNDING_LANES", 3).min(count);
     let next = AtomicU64::new(first);

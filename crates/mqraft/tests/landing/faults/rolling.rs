@@ -205,7 +205,11 @@ fn a_rolling_restart_costs_a_hand_over() {
             let step = site.restart(number, "");
             step.print("restart");
             assert_eq!(step.led, step.handed_over, "a leader hands over");
-            assert!(step.pause < PAUSE, "a write took {:?}", step.pause);
+            assert!(
+                step.pause < testkit::time_limit(PAUSE),
+                "a write took {:?}",
+                step.pause
+            );
             hand_overs += usize::from(step.led);
         }
     }
@@ -233,7 +237,11 @@ fn a_rolling_upgrade_costs_a_change_of_the_leader() {
             let step = site.restart(number, "");
             step.print("upgrade");
             assert!(!step.handed_over, "not beside an older node");
-            assert!(step.pause < 2 * PAUSE, "a write took {:?}", step.pause);
+            assert!(
+                step.pause < testkit::time_limit(2 * PAUSE),
+                "a write took {:?}",
+                step.pause
+            );
         }
         for node in &site.nodes {
             node.assert_not_logged("frame version");

@@ -487,7 +487,10 @@ fn pid(raw: i32) -> Pid {
 #[test]
 fn one_program_on_two_sites_never_runs_twice() {
     let _turn = testkit::Turn::timed();
-    let count = testkit::number_from_env("MQRAFT_SINGLETON_FAULTS", FAULTS.len() as u64) as usize;
+    let count = testkit::number_from_env(
+        "MQRAFT_SINGLETON_FAULTS",
+        testkit::sized(2, FAULTS.len() as u64),
+    ) as usize;
     let mut stage = Stage::set();
     let mut gaps: BTreeMap<Fault, Vec<Duration>> = BTreeMap::new();
     let begin = now();

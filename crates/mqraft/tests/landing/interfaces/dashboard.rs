@@ -22,7 +22,10 @@ fn a_takeover_is_seen_within_a_second() {
     while took.len() < 3 && took.last().is_none_or(|last| *last >= SOON) {
         took.push(see_takeover(&browser));
     }
-    assert!(took.last() < Some(&SOON), "it took {took:?}");
+    assert!(
+        took.last() < Some(&testkit::time_limit(SOON)),
+        "it took {took:?}"
+    );
 }
 
 /// The leader is killed, and the page shows which node took over, and why. Returns how long that took.

@@ -282,7 +282,7 @@ fn a_flood_is_refused_and_the_cluster_goes_on() {
     let (mut listener, mut loud) = (client(&bench), client(&bench));
     listener.subscribe("raft/plant-a/req/loud/answer");
     let flood = std::thread::spawn(move || {
-        for _ in 0..20_000 {
+        for _ in 0..testkit::sized(2_000, 20_000) {
             loud.publish("raft/plant-a/req/loud", r#"{"op":"list","prefix":""}"#);
         }
         // Waits until the broker has read them all.
@@ -300,10 +300,7 @@ fn a_flood_is_refused_and_the_cluster_goes_on() {
     );
     // Ten a second of each kind, and what may come at once, for as long as this may take.
     let heard = listener.messages().len();
-    assert!(
-        (1..=700).contains(&heard),
-        "{heard} answers to 20,000 requests"
-    );
+    assert!((1..=700).contains(&heard), "{heard} answers to the flood");
 }
 
 /// The page's ACL, on a broker that enforces it: each may do what the page says, and no more.

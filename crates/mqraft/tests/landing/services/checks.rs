@@ -101,18 +101,24 @@ fn a_hung_program_moves_to_the_standby_and_the_record_says_why() {
 fn without_a_standby_a_hang_is_found_in_the_failover_time_and_no_check_is_left() {
     let _turn = testkit::Turn::timed();
     let bench = Bench::start();
-    let _node = bench.process(&format!("{} --failover 2s", bench.lone_node("gw-1")));
+    // The shortest failover time needs a quiet machine.
+    let seconds = testkit::sized(8, 2);
+    let failover = format!("--failover {seconds}s");
+    let _node = bench.process(&format!("{} {failover}", bench.lone_node("gw-1")));
     let check = "echo >> checked; test -e hang || exit 0
         (setsid sleep 600 & echo $! >> left); trap '' TERM; echo $$ >> left; exec sleep 600";
-    let mut run = machine(&bench, "a", "--failover 2s", &["--check", check]);
+    let mut run = machine(&bench, "a", &failover, &["--check", check]);
     let (_, program) = start(&bench, &run, 0);
     run.expect_soon(|| lines(&bench, "checked").len() > 3);
 
     bench.write("hang", "");
     let hung = Instant::now();
     run.expect_log("program is unhealthy");
-    // 1.9 s at most, and what a busy machine adds.
-    assert!(hung.elapsed() < Duration::from_secs(3), "{}", run.log());
+    assert!(
+        hung.elapsed() < testkit::time_limit(Duration::from_secs(seconds + 1)),
+        "{}",
+        run.log()
+    );
     run.assert_logged("no result within");
     assert_eq!(start(&bench, &run, 1).0, "a");
     assert!(is_dead(program));

@@ -54,7 +54,7 @@ fn a_service_survives_the_outage_that_its_log_names() {
         .expect(&log);
     let millis = rest.split_once("ms").and_then(|(it, _)| it.parse().ok());
     let outage = Duration::from_millis(millis.expect(&log));
-    for round in 0..testkit::number_from_env("MQRAFT_OUTAGES", 2) {
+    for round in 0..testkit::number_from_env("MQRAFT_OUTAGES", testkit::sized(1, 2)) {
         match round % 2 {
             0 => bench.broker().kill(),
             _ => bench.broker().terminate(),

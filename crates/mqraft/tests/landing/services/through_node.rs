@@ -195,7 +195,7 @@ fn a_service_follows_its_node_into_another_cluster() {
     let site = |bench: &Bench, id| {
         bench.write(
             "door.toml",
-            "[service.door]\ncommand = ['sleep', '600']\ngrace = '200ms'\nttl = '5s'",
+            "[service.door]\ncommand = ['sleep', '600']\ngrace = '200ms'\nttl = '8s'",
         );
         bench.launch_node(id, "--auto --config door.toml")
     };
@@ -205,12 +205,7 @@ fn a_service_follows_its_node_into_another_cluster() {
     let bridge = Broker::builder().bridge(here.mosquitto());
     let _bridge = bridge.bridge(there.mosquitto()).start();
     let joining = "joining the cluster of a";
-    x.expect_log(joining);
-    x.log()
-        .split_once(joining)
-        .unwrap()
-        .0
-        .assert_contains("program ended");
+    x.expect_programs_to_end_before(joining);
     here.ask("service drain a");
     x.expect_soon(|| {
         x.log()

@@ -23,10 +23,10 @@ fn clients_that_are_gone_cost_next_to_nothing() {
     let _turn = testkit::Turn::heavy();
     let bench = Bench::start();
     let node = bench.lone_leader();
-    come_and_go(&bench, 200);
+    come_and_go(&bench, testkit::sized(50, 200));
     let resident_kib = || (Usage::of(node.child.id()).resident_mib * 1024.0) as u64;
     let before = resident_kib();
-    come_and_go(&bench, 1_000);
+    come_and_go(&bench, testkit::sized(100, 1_000));
     let after = resident_kib();
     assert!(after < before + 4_096, "{before} KiB, then {after} KiB");
 }

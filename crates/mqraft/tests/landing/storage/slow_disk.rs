@@ -33,7 +33,10 @@ fn no_write_waits_until_a_state_is_saved() {
     };
     assert!(testkit::wait_for(Duration::from_secs(60), saved));
     // The second of two snapshots takes 1.6 s; one piece of it 26 ms.
-    assert!(longest < Duration::from_millis(800), "{longest:?}");
+    assert!(
+        longest < testkit::time_limit(Duration::from_millis(800)),
+        "{longest:?}"
+    );
 }
 
 /// Puts one value after the other, and tells how long the slowest took.

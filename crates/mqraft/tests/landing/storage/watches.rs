@@ -37,7 +37,10 @@ fn a_watch_goes_on_when_its_nodes_have_restarted() {
         let hears = || watch.stdout().contains("after");
         watch.expect_soon(hears);
         let late = written.elapsed();
-        assert!(late < Duration::from_secs(4), "{voters} voters: {late:?}");
+        assert!(
+            late < testkit::time_limit(Duration::from_secs(4)),
+            "{voters} voters: {late:?}"
+        );
         let told = watch.stdout();
         assert_eq!(told.matches("after").count(), 1, "{told}");
         drop(nodes);

@@ -19,7 +19,7 @@ fn each_successor_finds_a_sound_database_of_one_moment_within_the_age() {
         number_from_env("MQRAFT_FILE_LANES", 1),
         number_from_env("MQRAFT_FILE_SEED", 1),
     );
-    let kills = number_from_env("MQRAFT_FILE_KILLS", 2).div_ceil(lanes);
+    let kills = number_from_env("MQRAFT_FILE_KILLS", testkit::sized(1, 2)).div_ceil(lanes);
     let start = |(seed, mode)| std::thread::spawn(move || lane(mode, kills, seed));
     let modes = (0..lanes).flat_map(|_| ["wal", "delete"]);
     let running: Vec<_> = (seed..).zip(modes).map(start).collect();

@@ -43,7 +43,7 @@ fn three_nodes_with_client_certificates() {
 
 fn story(nodes: usize, transport: Transport, salt: u64) {
     let _turn = testkit::Turn::heavy();
-    let rounds = number_from_env("MQRAFT_CHAOS_ROUNDS", 6);
+    let rounds = number_from_env("MQRAFT_CHAOS_ROUNDS", testkit::sized(2, 6));
     let seed = number_from_env("MQRAFT_CHAOS_SEED", 0x5eed) ^ (salt << 32);
     println!("{nodes} nodes, {transport:?}, {rounds} rounds, seed {seed:#x}");
     let mut rng = Rng::with_seed(seed);

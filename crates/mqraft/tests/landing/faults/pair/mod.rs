@@ -56,8 +56,11 @@ fn run_lanes(has_both_settings: bool) {
     if let Err(why) = Lan::create(0) {
         return skip(&why);
     }
-    let faults = number_from_env("MQRAFT_PAIR_FAULTS", if has_both_settings { 2 } else { 4 });
-    let lanes = number_from_env("MQRAFT_PAIR_LANES", 2);
+    let faults = number_from_env(
+        "MQRAFT_PAIR_FAULTS",
+        testkit::sized(1, if has_both_settings { 2 } else { 4 }),
+    );
+    let lanes = number_from_env("MQRAFT_PAIR_LANES", testkit::sized(1, 2));
     let seed = number_from_env("MQRAFT_PAIR_SEED", 1);
     let begun = Instant::now();
     let start = |lane: u64| {

@@ -99,8 +99,8 @@ fn ok_means_that_it_works_and_that_a_failover_would() {
         return testkit::skip(&why);
     }
     let (rounds, lanes) = (
-        number_from_env("MQRAFT_PROMISE_ROUNDS", 2),
-        number_from_env("MQRAFT_PROMISE_LANES", 2),
+        number_from_env("MQRAFT_PROMISE_ROUNDS", testkit::sized(1, 2)),
+        number_from_env("MQRAFT_PROMISE_LANES", testkit::sized(1, 2)),
     );
     let seed = number_from_env("MQRAFT_PROMISE_SEED", 1);
     let start = |lane| std::thread::spawn(move || run_lane(seed + lane, (rounds + lane) / lanes));

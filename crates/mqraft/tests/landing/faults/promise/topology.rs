@@ -314,8 +314,8 @@ fn a_promised_loss_is_survived_wherever_the_broker_runs() {
     if let Err(why) = Lan::create(0) {
         return testkit::skip(&why);
     }
-    let rounds = number_from_env("MQRAFT_PROMISE_ROUNDS", 2);
-    let lanes = number_from_env("MQRAFT_PROMISE_LANES", 2);
+    let rounds = number_from_env("MQRAFT_PROMISE_ROUNDS", testkit::sized(1, 2));
+    let lanes = number_from_env("MQRAFT_PROMISE_LANES", testkit::sized(1, 2));
     let first = number_from_env("MQRAFT_PROMISE_SEED", 1);
     let start = |lane| {
         let seeds = (first + lane..first + rounds).step_by(lanes as usize);

@@ -117,7 +117,7 @@ async fn observe(url: String, begin: Instant, changes: Arc<Mutex<Vec<Change>>>) 
 #[test]
 fn requests_are_done_once_or_not_at_all() {
     let _turn = testkit::Turn::heavy();
-    let faults = number_from_env("MQRAFT_REQUEST_FAULTS", 8);
+    let faults = number_from_env("MQRAFT_REQUEST_FAULTS", testkit::sized(2, 8));
     let mut rng = Rng::with_seed(number_from_env("MQRAFT_REQUEST_SEED", 1));
     let stage = Stage::set();
     let runtime = tokio::runtime::Builder::new_multi_thread()

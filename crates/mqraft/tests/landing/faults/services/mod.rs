@@ -29,7 +29,7 @@ use lane::{Lane, Outcome};
 #[test]
 fn services_never_run_twice_and_work_again() {
     let _turn = testkit::Turn::timed();
-    let faults = number_from_env("MQRAFT_SERVICE_FAULTS", 5);
+    let faults = number_from_env("MQRAFT_SERVICE_FAULTS", testkit::sized(2, 5));
     let lanes = number_from_env("MQRAFT_SERVICE_LANES", 1);
     let seed = number_from_env("MQRAFT_SERVICE_SEED", 1);
     let begun = Instant::now();
