@@ -157,7 +157,7 @@ def run(path: str, folder: Path, words: tuple[str, ...], limit: int, **environme
     done = subprocess.run(
         [path, *words],
         cwd=folder,
-        env={**os.environ, "RUST_BACKTRACE": "0", **environment},
+        env={**os.environ, "RUST_BACKTRACE": "0", "MQRAFT_TEST_SIZE": "full", **environment},
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
         preexec_fn=set_limits,

@@ -399,6 +399,7 @@ impl World {
             self.claim_ends(host);
         }
         self.history.foreign = self.state.foreign();
+        self.history.skipped = self.skipped_revisions();
         if !self.uses_state() {
             // Which request made which revision is not known: leaders write the records of nodes.
             let committed = self.judge().committed(Index(1)).into_iter();

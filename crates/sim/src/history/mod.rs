@@ -34,6 +34,8 @@ pub(crate) struct History {
     pub(crate) calls: Vec<Call>,
     /// Revisions that were made by others.
     pub(crate) foreign: BTreeSet<u64>,
+    /// How many revisions were skipped to raise tokens, keyed by the revision before them.
+    pub(crate) skipped: BTreeMap<u64, u64>,
     /// How many commands of leaders themselves, at most one revision each, are among those that are
     /// not known one by one.
     pub(crate) own: u64,
@@ -130,7 +132,7 @@ impl History {
     pub(crate) fn check(&self) {
         self.check_order();
         let timelines = Timelines::of(&self.calls);
-        timelines.check(&self.foreign, self.own);
+        timelines.check(&self.foreign, &self.skipped, self.own);
     }
 
     /// Panics where a store lacks a write that was acknowledged: any of those `before`, and of the
@@ -317,13 +319,14 @@ impl<'a> Timelines<'a> {
         }
     }
 
-    fn check(&self, foreign: &BTreeSet<u64>, own: u64) {
+    fn check(&self, foreign: &BTreeSet<u64>, skipped: &BTreeMap<u64, u64>, own: u64) {
         let unknown = self.calls.iter().filter(|call| call.may_have_written());
         let newest = self.revisions.keys().next_back().copied().unwrap_or(0);
         let others = foreign.range(..newest);
         let others = others.filter(|revision| !self.revisions.contains_key(*revision));
         let explained = self.revisions.len() + others.count();
-        let unexplained = newest - explained as u64;
+        let skipped: u64 = skipped.range(..newest).map(|(_, count)| count).sum();
+        let unexplained = newest - explained as u64 - skipped;
         assert!(
             unexplained <= unknown.count() as u64 + own,
             "{}: {unexplained} revisions were made by no call",

@@ -134,7 +134,7 @@ struct Watcher {
 pub(crate) struct Judge {
     model: Model,
     /// When each revision was made.
-    made_at: Vec<Micros>,
+    made_at: BTreeMap<u64, Micros>,
     /// What each revision was made by.
     made_by: BTreeMap<u64, Write>,
     /// What each marked write came to, wherever it stood in the log.
@@ -159,7 +159,7 @@ impl State {
             is_crowded: profile.is_crowded(),
             judge: Judge {
                 model: Model::new(profile.bounds()),
-                made_at: vec![0],
+
                 ..Judge::default()
             },
             ..State::default()
@@ -411,6 +411,18 @@ impl World {
 
     pub(crate) fn uses_state(&self) -> bool {
         self.plan.profile.state_every > 0
+    }
+
+    /// The revisions that the committed log has skipped, as in [`Model::skipped`].
+    pub(crate) fn skipped_revisions(&self) -> BTreeMap<u64, u64> {
+        if self.uses_state() {
+            return self.state.judge.model.skipped.clone();
+        }
+        let mut model = Model::new(self.plan.profile.bounds());
+        for entry in self.judge().committed(Index(1)) {
+            model.apply(&entry);
+        }
+        model.skipped
     }
 
     /// Lockers and watchers take their turn, and a caller may ask for something.
@@ -767,7 +779,7 @@ impl Judge {
         let before = self.model.revision();
         let outcome = self.model.apply(entry);
         if self.model.revision() > before {
-            self.made_at.push(at.now);
+            self.made_at.insert(self.model.revision(), at.now);
         }
         let Some(outcome) = outcome else { return };
         if self.model.revision() > before {
@@ -1098,7 +1110,7 @@ impl Judge {
         let changes = self.model.changes(&watcher.range, watcher.cursor, end);
         let mut owed = changes.into_iter();
         let first = owed.next()?;
-        let made_at = self.made_at[first.revision() as usize];
+        let made_at = self.made_at[&first.revision()];
         (made_at < due).then(|| format!("{first:?} of {made_at} us"))
     }
 

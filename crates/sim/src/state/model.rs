@@ -75,8 +75,10 @@ pub(crate) struct Model {
     revisions: Vec<u64>,
     revision: u64,
     pairs: Pairs,
-    /// By revision, from 1: how many bytes the state had.
-    sizes: Vec<usize>,
+    /// The state's size in bytes, keyed by revision.
+    sizes: BTreeMap<u64, usize>,
+    /// How many revisions were skipped to raise tokens, keyed by the revision before them.
+    pub(crate) skipped: BTreeMap<u64, u64>,
     /// What each key was from which revision on.
     timelines: BTreeMap<Bytes, Vec<(u64, Option<KeyValue>)>>,
     /// Every change, and how many of its revision come before it.
@@ -128,9 +130,8 @@ impl Model {
 
     /// How large the state was at most, from a revision on.
     pub(crate) fn most_bytes_since(&self, revision: u64) -> usize {
-        let before = revision.saturating_sub(1) as usize;
-        let since = self.sizes.get(before..).unwrap_or_default();
-        since.iter().copied().max().unwrap_or(0)
+        let since = self.sizes.range(revision..);
+        since.map(|(_, size)| *size).max().unwrap_or(0)
     }
 
     /// The newest revision that is no longer kept.
@@ -385,7 +386,9 @@ impl Model {
                     && key == "_/token-floor"
                 {
                     let floor: u64 = String::from_utf8_lossy(value).parse().expect("a number");
-                    self.revision = self.revision.max(floor + (1 << 20));
+                    let skipped = (floor + (1 << 20)).saturating_sub(self.revision);
+                    self.skipped.insert(self.revision, skipped);
+                    self.revision += skipped;
                 }
                 self.act(actions, true).map(|_| self.written(true))
             }
@@ -512,7 +515,10 @@ impl Model {
                 }
             });
         }
-        let (now, was) = (size(pairs), self.sizes.last().copied().unwrap_or(0));
+        let (now, was) = (
+            size(pairs),
+            self.sizes.values().next_back().copied().unwrap_or(0),
+        );
         if grows && !own && now > self.bounds.state_bytes && now > was {
             return Err(Not::Full(self.bounds.state_bytes as u64));
         }
@@ -542,7 +548,7 @@ impl Model {
             return;
         }
         self.revision += 1;
-        self.sizes.push(size(&self.pairs));
+        self.sizes.insert(self.revision, size(&self.pairs));
         for (skip, event) in events.into_iter().enumerate() {
             let timeline = self.timelines.entry(event.key().clone()).or_default();
             let pair = match &event {

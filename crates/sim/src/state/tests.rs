@@ -19,7 +19,7 @@ impl Story {
         };
         let mut story = Story(Judge {
             model: Model::new(bounds),
-            made_at: vec![0],
+
             ..Judge::default()
         });
         story.log(SECOND, 1, put("a", "id/1 put", None));

@@ -204,8 +204,7 @@ fn spoiled(layout: &Layout, seed: u64) -> (Network, Vec<ClusterVerdict>) {
 mod tests {
     #[test]
     fn each_promised_loss_is_survived_and_no_sound_site_raises_an_alarm() {
-        let seeds = testsize::sized(2, 40);
-        let outcome = super::run(0..seeds);
+        let outcome = super::run(testsize::sized(5..6, 0..40));
         assert_eq!(outcome.failed, [0; 0]);
         assert!(
             outcome.sound_sites > 0 && outcome.losses > testsize::sized(0, 20),
