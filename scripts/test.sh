@@ -5,7 +5,7 @@
 # Without Mosquitto the tests use the embedded broker; those that need root or a missing program are skipped. With
 # MQRAFT_REQUIRE_ALL=1 they fail instead.
 #
-#   --full           runs every seed, order and round in an optimised build, where the default is a small fixed sample;
+#   --full           runs every seed, order and round, where the default is a small fixed sample;
 #                    the same as MQRAFT_TEST_SIZE=full
 #   --install        first installs the programs that the tests start from Debian's packages, which needs root
 #   --list-skipped   prints the names of the skipped tests, and not only the reasons
@@ -37,12 +37,8 @@ trap 'wait; rm -rf "$scratch"' EXIT
 export MQRAFT_SKIPPED=$scratch/skipped
 touch "$MQRAFT_SKIPPED"
 
-if [ "${MQRAFT_TEST_SIZE:-}" = full ]; then
-  profile=full size="full"
-else
-  profile=dev size="a sample of the seeds and rounds; --full runs them all"
-fi
-cargo_test=(cargo test --workspace --locked --no-fail-fast --profile "$profile")
+size=${MQRAFT_TEST_SIZE:-sample}
+cargo_test=(cargo test --workspace --locked --no-fail-fast)
 
 # Cargo runs one test program after the other, but the end-to-end tests mostly wait. This runs the other programs
 # meanwhile, and prints their output afterwards.
@@ -66,11 +62,11 @@ run_side_by_side() {
 }
 
 run_tests() {
-  if [ $# = 0 ] && [ "$profile" = dev ]; then run_side_by_side; else "${cargo_test[@]}" "$@"; fi
+  if [ $# = 0 ] && [ "$size" = sample ]; then run_side_by_side; else "${cargo_test[@]}" "$@"; fi
 }
 
 # `cargo test` does not build the packages' native libraries, which a test loads.
-cargo build --locked --profile "$profile" --workspace --lib --examples --tests
+cargo build --locked --profile test --workspace --lib --examples --tests
 [ -z "$installer" ] || wait "$installer"
 
 result=0
@@ -115,6 +111,6 @@ elif [ $((passed + failed + skipped)) = 0 ]; then
   echo "No test matches these arguments."
   result=1
 fi
-echo "Size: $size."
+if [ "$size" = sample ]; then echo "Size: sample. --full runs all seeds and rounds."; else echo "Size: $size."; fi
 echo "$passed passed, $failed failed, $skipped skipped"
 exit "$result"
