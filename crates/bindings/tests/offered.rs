@@ -95,6 +95,7 @@ leadership.rs remaining           - a time that a pause of the event loop makes 
 leadership.rs lost                signal
 leadership.rs leadership          leadership
 elect.rs      elect               elect
+elect.rs      take_over           takeOver
 lead.rs       lead                whileLeader
 lead.rs       while_leader        whileLeader
 lead.rs       spawn_lead          whileLeader

@@ -40,7 +40,7 @@ fn all_are_in_trouble(nodes: &[RaftNode]) -> bool {
 }
 
 /// Each cluster has its leader until a bridge joins the brokers. Then every node of both says that
-/// there is another cluster and none is the leader any more, though writes go on; once one
+/// there is another cluster and none is the leader any more, and only one accepts writes; once one
 /// of the two has been shut down, the other has its leader again.
 #[tokio::test]
 async fn a_bridge_between_two_clusters_is_noticed_on_both_sides() {
@@ -56,7 +56,11 @@ async fn a_bridge_between_two_clusters_is_noticed_on_both_sides() {
     until("our report", &ours, all_are_in_trouble).await;
     until("their report", &theirs, all_are_in_trouble).await;
     ours[0].put("door", "open").await.expect("a write here");
-    theirs[0].put("door", "shut").await.expect("a write there");
+    let refused = theirs[0].put("door", "shut").await;
+    assert!(
+        matches!(refused, Err(raft_over_mqtt::Error::NotYet { .. })),
+        "{refused:?}"
+    );
     let door = ours[1].get("door").await.expect("a read");
     assert_eq!(door, Some("open".into()), "two states");
     assert!(none_is_leader(&ours) && none_is_leader(&theirs));

@@ -39,6 +39,20 @@ const fail = () => {
 };
 
 describe('elect', { concurrency: 4 }, () => {
+  test('a new node waits for stored keys until it takes over', async (t) => {
+    const options = { cluster: `c${++clusters}`, stderrWarnings: false };
+    const old = await RaftNode.elect(broker.url, 'a', options);
+    await until('it leads', () => old.isLeader());
+    await old.put('door', 'open');
+    await old.stop();
+    const node = await RaftNode.elect(broker.url, 'b', options);
+    t.after(() => node.stop());
+    await until('it names the way out', () => node.status().trouble?.includes('takeOver()'));
+    assert.ok(!node.isLeader());
+    await node.takeOver();
+    assert.ok(!(await node.get('door')));
+  });
+
   for (const [how, work] of Object.entries({ throws: fail, rejects: async () => fail() })) {
     test(`work that ${how} gives up the lead until it is started again`, async (t) => {
       const [a, b] = await pair(t);

@@ -47,6 +47,17 @@ def test_work_that_raises_gives_up_the_lead_until_it_is_started_again(cluster, o
         assert best.while_leader(lambda _: "again") == "again"
 
 
+def test_a_new_node_waits_for_stored_keys_until_it_takes_over(cluster):
+    with sync.RaftNode.elect(**cluster, id="a") as old:
+        until("it leads", old.is_leader)
+        old.put("door", "open")
+    with sync.RaftNode.elect(**cluster, id="b") as new:
+        until("it names the way out", lambda: "take_over()" in (new.status().trouble or ""))
+        assert not new.is_leader()
+        new.take_over()
+        assert new.get("door") is None
+
+
 async def raises(_):
     raise ConnectionError("the port is gone")
 

@@ -195,7 +195,7 @@ impl Site {
         let saved: String = losers
             .map(|n| contents(self.homes[n].path(), "set-aside-"))
             .collect();
-        for n in 0..NAMES.len() {
+        for (n, name) in NAMES.iter().enumerate() {
             let mut answer = String::new();
             let has_answered = wait_for(PATIENCE, || {
                 answer = self.nodes[n].ask("words");
@@ -213,7 +213,7 @@ impl Site {
                 self.set_aside
                     .extend(missing.iter().filter(|word| saved.contains(*word)).cloned());
             }
-            assert_eq!(missing, self.set_aside, "on {}\n{}", NAMES[n], self.logs());
+            assert_eq!(missing, self.set_aside, "on {}\n{}", name, self.logs());
         }
     }
 }

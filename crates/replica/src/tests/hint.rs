@@ -64,6 +64,7 @@ fn the_hint_names_leader_time_and_token() {
     let expected = serde_json::json!({
         "v": 1, "leader": leader.as_str(), "term": term, "metric": -7.5,
         "since": said[0]["since"], "token": token, "revision": 0, "tag": said[0]["tag"],
+        "cluster_id": said[0]["cluster_id"].as_str().expect("an id"),
     });
     assert_eq!(again.first(), Some(&expected));
     assert_eq!(again.last(), Some(&expected));

@@ -189,13 +189,17 @@ fn two_clusters_of_the_same_names_are_told_apart() {
             assert_eq!(stop_reason(world, who), None, "{who}");
         }
     }
-    sites.here.assert_alive("a");
-    sites.there.assert_alive("a");
+    let is_written = [&mut sites.here, &mut sites.there].map(|world| {
+        let put = crate::Operation::Write(crate::wire::Write::put("door", "open"));
+        world.ask("a", put, 2 * SECOND).is_ok()
+    });
+    assert_ne!(is_written[0], is_written[1], "one of them has yielded");
     for who in ["a", "b", "c"] {
         sites.there.kill(who);
     }
     sites.run(6 * SECOND);
     assert!(is_exclusive(&sites.here));
+    sites.here.assert_alive("a");
 }
 
 /// A bridge that is cut again is no retirement: the other cluster counts for half a minute more.

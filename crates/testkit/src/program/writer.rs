@@ -91,6 +91,13 @@ impl Writer {
         self.acknowledged.load(Ordering::Relaxed)
     }
 
+    /// Waits for `count` more writes, or a tenth of them in a sample.
+    #[track_caller]
+    pub fn await_writes(&self, count: u64) {
+        let goal = self.acknowledged() + testsize::sized(count / 10, count);
+        crate::eventually!(|| self.acknowledged() > goal, "the writes have stalled");
+    }
+
     /// Stops after the write under way, and tells how many there were.
     pub fn stop(mut self) -> u64 {
         self.stop.store(true, Ordering::Relaxed);

@@ -44,15 +44,14 @@ fn nodes_become_one_cluster_that_survives_a_minority() {
         let mut nodes: Vec<Process> = names.iter().map(|id| start(&bench, id)).collect();
         await_members(&bench, (names.len(), voters), &nodes);
         let writer = Writer::start(&bench);
-        eventually!(|| writer.acknowledged() > 50);
+        writer.await_writes(50);
         let leader = bench.await_leader();
         // The leader is among those that die.
         nodes.sort_by_key(|node| !node.is_called(&leader));
         for node in &mut nodes[..voters / 2] {
             node.kill();
         }
-        let then = writer.acknowledged();
-        eventually!(|| writer.acknowledged() > then + 50);
+        writer.await_writes(50);
         let written = writer.stop();
         assert_holds(&bench, 0..written);
     }

@@ -38,7 +38,7 @@ fn all_voters_are_replaced_under_load() {
     let bench = Bench::start();
     let mut nodes = bench.cluster_with_leader();
     let writer = Writer::start(&bench);
-    eventually!(|| writer.acknowledged() > 100);
+    writer.await_writes(100);
     for number in 1..=3 {
         let (old, new) = (format!("gw-{number}"), format!("gw-{}", number + 3));
         nodes.push(observer(&bench, &new));
@@ -54,7 +54,7 @@ fn all_voters_are_replaced_under_load() {
         gone.assert_logged("no longer a member");
         let before = writer.acknowledged();
         eventually!(
-            || writer.acknowledged() > before + 50,
+            || writer.acknowledged() > before + testkit::sized(5, 50),
             "it goes on with {new}"
         );
         println!("{old} -> {new} in {:?}", begun.elapsed());
@@ -77,7 +77,7 @@ fn a_wiped_voter_is_replaced_by_its_successor() {
     let bench = Bench::start();
     let mut nodes = bench.cluster_with_leader();
     let writer = Writer::start(&bench);
-    eventually!(|| writer.acknowledged() > 20);
+    writer.await_writes(20);
     let mut lost = take_node(&mut nodes, "gw-2");
     lost.kill();
     fs::remove_dir_all(bench.path("gw-2")).expect("its disk");
@@ -89,8 +89,7 @@ fn a_wiped_voter_is_replaced_by_its_successor() {
     assert_eq!(members(&bench), ["gw-1", "gw-2", "gw-3"]);
     // The new one counts: with it alone beside one other, writes go on.
     take_node(&mut nodes, "gw-3").kill();
-    let before = writer.acknowledged();
-    eventually!(|| writer.acknowledged() > before + 20);
+    writer.await_writes(20);
     let written = writer.stop();
     assert_holds(&bench, 0..written);
 }
@@ -123,8 +122,7 @@ fn the_lead_is_handed_over() {
     let mut leader = take_node(&mut nodes, "gw-3");
     leader.expect_exit_on(Signal::TERM, 0);
     leader.assert_logged("transferring leadership");
-    let before = writer.acknowledged();
-    eventually!(|| writer.acknowledged() > before + 20);
+    writer.await_writes(20);
     let longest = Duration::from_micros(writer.longest.load(Ordering::Relaxed));
     println!("the longest write took {longest:?}");
     let written = writer.stop();

@@ -26,7 +26,7 @@ fn a_snapshot_saved_under_load_restores_what_was_acknowledged() {
     let flags = bench.insecure();
     let nodes = bench.cluster_with_leader();
     let writer = Writer::start(&bench);
-    eventually!(|| writer.acknowledged() > 200);
+    writer.await_writes(200);
 
     let save = |file: &str, words: &str| {
         let before = writer.acknowledged();
@@ -151,7 +151,7 @@ fn one_directory_of_three_makes_a_cluster_of_what_it_holds() {
     let flags = bench.insecure();
     let mut nodes = bench.cluster_with_leader();
     let mut writer = Writer::start(&bench);
-    eventually!(|| writer.acknowledged() > 100);
+    writer.await_writes(100);
     let both = writer.stop();
     // Everything acknowledged so far is on the third node too.
     let held = || {
@@ -161,7 +161,7 @@ fn one_directory_of_three_makes_a_cluster_of_what_it_holds() {
     eventually!(held);
     nodes[2].kill();
     writer = Writer::from(&bench, both);
-    eventually!(|| writer.acknowledged() > both + 50);
+    writer.await_writes(50);
     let last = writer.stop();
     let live = &mut nodes[..2];
     live.iter_mut().for_each(Process::kill);
@@ -296,8 +296,7 @@ fn a_key_is_rotated_under_load_without_an_outage() {
     eventually!(|| bench.run(&writes).code == Some(0));
     let writer = Writer::with_key(&bench, &key);
     let goes_on = || {
-        let before = writer.acknowledged();
-        eventually!(|| writer.acknowledged() > before + 20);
+        writer.await_writes(20);
     };
     goes_on();
     let before = status()["nodes"][0]["term"].as_u64().unwrap();

@@ -55,7 +55,7 @@ fn nothing_acknowledged_is_lost() {
     let name = ["a", "b"];
     nodes[stays].kill();
     let writer = Writer::start(&bench);
-    eventually!(|| writer.acknowledged() > 300);
+    writer.await_writes(300);
     let written = writer.stop();
     nodes[stays] = start(&bench, name[stays]);
     nodes[goes].kill();
@@ -63,7 +63,7 @@ fn nothing_acknowledged_is_lost() {
     nodes[stays].expect_soon(|| is_leader(&nodes[stays]));
     assert_holds(&bench, 0..written);
     let writer = Writer::from(&bench, written);
-    eventually!(|| writer.acknowledged() > written + 50);
+    writer.await_writes(50);
     let written = writer.stop();
     assert_holds(&bench, 0..written);
     // It led for as long as it took to hand over, and claimed nothing.
@@ -78,10 +78,9 @@ fn any_one_may_go() {
         let bench = Bench::start();
         let mut nodes = site(&bench);
         let writer = Writer::start(&bench);
-        eventually!(|| writer.acknowledged() > 100);
+        writer.await_writes(100);
         nodes[gone].kill();
-        let then = writer.acknowledged();
-        eventually!(|| writer.acknowledged() > then + 100);
+        writer.await_writes(100);
         let written = writer.stop();
         let leads = || (0..2).any(|n| n != gone && is_leader(&nodes[n]));
         eventually!(leads, "no node leads without {gone}");

@@ -180,7 +180,7 @@ fn a_broker_that_asks_for_certificates_will_do() {
             .env("MQRAFT_CA", &certificates.ca)
             .env("MQRAFT_CERT", &client.certificate)
             .env("MQRAFT_KEY", &client.key);
-        let answer = Answer::of(command, &bench).expect_exit(0).json();
+        let answer = finish(command, &bench).expect_exit(0).json();
         rows(&answer["ours"], ours);
     }
     assert_eq!(retained(&bench.url()), [""; 0]);
@@ -231,10 +231,7 @@ fn run(bench: &Bench, words: &str) -> Answer {
     let temp = temp(bench);
     let mut command = bench.command(words);
     command.env("TMPDIR", &temp);
-    let mut process = Process::start(command, bench);
-    let ended = wait_for(BENCHMARK_DEADLINE, || process.has_ended());
-    assert!(ended, "{words} does not end: {}", process.log());
-    let answer = Answer::of_process(process);
+    let answer = finish(command, bench);
     assert_eq!(fs::read_dir(&temp).unwrap().count(), 0, "{words}");
     answer
 }
@@ -294,4 +291,11 @@ fn retained(url: &str) -> Vec<String> {
         topics.retain(|topic| !topic.contains("/rpc/"));
         topics
     })
+}
+
+fn finish(command: std::process::Command, bench: &Bench) -> Answer {
+    let mut process = Process::start(command, bench);
+    let ended = wait_for(BENCHMARK_DEADLINE, || process.has_ended());
+    assert!(ended, "it does not end: {}", process.log());
+    Answer::of_process(process)
 }

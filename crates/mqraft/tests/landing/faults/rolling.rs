@@ -40,7 +40,7 @@ impl Site {
         let leader = bench.await_leader();
         assert!(claims.await_one(PATIENCE), "{leader} leads for certain");
         let writer = Writer::start(&bench);
-        eventually!(|| writer.acknowledged() > 200);
+        writer.await_writes(200);
         Site {
             nodes: nodes.into(),
             bench,
@@ -64,7 +64,7 @@ impl Site {
         let follows = || self.nodes[number].log().contains("following gw-");
         self.nodes[number].expect_soon(follows);
         let before = self.writer().acknowledged();
-        let goes_on = || self.writer().acknowledged() > before + 100;
+        let goes_on = || self.writer().acknowledged() > before + testkit::sized(5, 100);
         eventually!(goes_on, "no more writes after {id}");
         assert!(self.claims.await_one(PATIENCE));
         let longest = self.writer().longest.load(Ordering::Relaxed);

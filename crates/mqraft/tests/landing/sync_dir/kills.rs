@@ -43,10 +43,12 @@ fn lane(mode: &str, kills: u64, seed: u64) -> Vec<Duration> {
     // Files that never change are read outside the pause.
     std::fs::create_dir_all(bench.path("m0/old")).unwrap();
     (0..20).for_each(|number| drop(bench.write(&format!("m0/old/{number}"), "")));
+    // A busy machine needs more than the default age for a copy.
+    let (limit, age_flag) = testkit::sized((3 * AGE, "--sync-age 15s"), (AGE, ""));
     let start = |number: u64| {
         let (id, broker) = (number % 2, bench.insecure());
         let machine = bench.process(&format!(
-            "run --id m{id} --sync-dir m{id} --log info,raft_over_mqtt::service::files=debug,mqraft::service::resources=debug {broker} -- python3 ledger.py m{id} {mode}"
+            "run --id m{id} --sync-dir m{id} {age_flag} --log info,raft_over_mqtt::service::files=debug,mqraft::service::resources=debug {broker} -- python3 ledger.py m{id} {mode}"
         ));
         machine.expect_log(if number == 0 {
             "won election"
@@ -60,14 +62,18 @@ fn lane(mode: &str, kills: u64, seed: u64) -> Vec<Duration> {
     let kill = |number| {
         let (started_at, standby) = (now(), start(number));
         // Longer than the age, so that a copy that stands still is noticed.
-        let kill_at = started_at + AGE + Duration::from_millis(rng.u64(100..2_100));
+        let kill_at = started_at + limit + Duration::from_millis(rng.u64(100..2_100));
         holder.expect_soon(|| now() >= kill_at);
         holder.assert_not_logged("program ended");
         let killed_at = now();
         holder.kill();
         let age = killed_at.saturating_sub(found_by(&standby));
-        assert!(age <= AGE, "{mode}, seed {seed}: {age:?}\n{}", holder.log());
-        if age > AGE * 2 / 3 {
+        assert!(
+            age <= limit,
+            "{mode}, seed {seed}: {age:?}\n{}",
+            holder.log()
+        );
+        if age > limit * 2 / 3 {
             println!("close to the limit, {age:?}:\n{}", holder.log());
         }
         // Each machine keeps the writes of its last moments, which the copy lacked.
