@@ -299,7 +299,7 @@ impl ClusterLog {
                     (Level::WARN, why.to_owned())
                 }
                 _ if self.has_conflict && self.refounds => {
-                    let why = "nodes of an earlier cluster are back, and the two are merging";
+                    let why = "nodes of an earlier cluster are back, and only one of the two may continue";
                     (Level::WARN, why.to_owned())
                 }
                 _ if self.has_conflict => {

@@ -142,8 +142,8 @@ impl SplitBrain {
         let (cluster, rank) = (state.cluster, state.report.is_led.then_some(state.rank));
         let first = self.others.first().cloned();
         let before = first.clone().map(|other| self.other_cluster(node, other));
-        let has_keys = hello.standing.is_some_and(|it| !it.is_free_of_keys);
-        self.remember_rank(node, from, &state, has_keys);
+
+        self.remember_rank(node, from, &state);
         self.others.meet(from, process.0, state, node.now);
         // A cluster's leader speaks for it.
         let leader = self.others.leader_of(cluster);
@@ -195,6 +195,7 @@ impl SplitBrain {
             is_fork,
             is_deliberate: !is_fork && (supersedes || !theirs.is_auto()),
             rank: rank(&our_side, &their_side, is_fork),
+            has_keys: hello.standing.is_some_and(|it| !it.is_free_of_keys),
             // An older build stops renewing leases by its own rule, or has no leader to renew any.
             needs_no_echo: is_older_build && (supersedes || !seems_led),
             report,

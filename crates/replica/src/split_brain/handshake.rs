@@ -211,6 +211,21 @@ impl SplitBrain {
         self.senior().map(|(name, _)| name).or(earlier)
     }
 
+    /// The answer to a request for user keys, if they belong to another cluster.
+    pub(crate) fn refusal_of_keys(&self, node: &Situation<'_>) -> Option<Answer> {
+        if self.superior().is_some() {
+            return Some(self.not_while_contested());
+        }
+        // That cluster may have no leader yet. A first key here would let this one outrank it.
+        let (other, ..) = self
+            .others
+            .all()
+            .find(|(_, _, state)| state.has_keys && !state.is_fork)?;
+        (node.formation?.is_auto() && node.is_free_of_keys()).then(|| Answer::NotYet(format!(
+"{other} has the keys of another cluster of this name: start that cluster's other nodes, or stop {other}"
+)))
+    }
+
     /// The program vouches that the cluster which this one has yielded to is gone.
     pub(crate) fn forget_superior(&mut self) {
         self.handshake.yielded_to = None;
@@ -223,12 +238,11 @@ impl SplitBrain {
         node: &Situation<'_>,
         leader: &Name,
         state: &ForeignClusterState,
-        has_keys: bool,
     ) {
         if !self.refounding.is_on || state.is_fork || !state.report.leads {
             return;
         }
-        if state.outranks_us() && has_keys && node.is_led && !node.is_free_of_keys() {
+        if state.outranks_us() && state.has_keys && node.is_led && !node.is_free_of_keys() {
             self.handshake.yielded_to = Some((state.cluster, leader.clone()));
         } else if !state.outranks_us() {
             self.handshake
@@ -307,7 +321,9 @@ impl SplitBrain {
     pub(crate) fn not_while_contested(&self) -> Answer {
         Answer::NotYet(match self.superior() {
             _ if self.is_split() => Trouble::Split.to_string(),
-            Some(other) => format!("the cluster of {other} goes on in the place of this one"),
+            Some(other) => format!(
+                "the cluster of {other} takes precedence: if this lasts, the log of this node names the remedy"
+            ),
             None => {
                 "locks and elections wait until those of another cluster of this name have run out"
                     .to_owned()

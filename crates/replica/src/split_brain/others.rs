@@ -109,7 +109,8 @@ pub(crate) struct ForeignClusterState {
     /// An operator has formed its cluster, or has recovered ours from it.
     pub(super) is_deliberate: bool,
     pub(super) rank: Rank,
-
+    /// It stores user keys.
+    pub(super) has_keys: bool,
     pub(super) needs_no_echo: bool,
     pub(super) report: Report,
 }
@@ -442,6 +443,7 @@ mod tests {
     #[test]
     fn only_the_echo_of_the_present_bid_counts() {
         let state = ForeignClusterState {
+            has_keys: false,
             cluster: [1; 32],
             newcomer: None,
             incarnation: Incarnation([2; 16]),

@@ -271,3 +271,21 @@ fn a_machine_that_missed_a_new_cluster_key_waits_for_an_operator() {
         assert_eq!(plant.running(), ["a"]);
     }
 }
+
+#[test]
+fn an_empty_cluster_stores_no_key_beside_one_that_has_keys_and_no_leader() {
+    let mut fleet = Fleet::with_a_key(&THREE);
+    fleet.kill_all(&THREE);
+    fleet.run(1);
+    fleet.world.forget_retained();
+    let mut fleet = fleet.with(&["a"]);
+    fleet.world.restart("b");
+    fleet.run(1);
+    assert!(matches!(
+        fleet.put("a", "first"),
+        Err(RequestError::NotYet(_))
+    ));
+    fleet.world.restart("c");
+    fleet.run(20);
+    assert_eq!(fleet.has("a", "door"), Ok(true));
+}

@@ -125,8 +125,13 @@ impl Replica {
             return Some(Answer::NotLeader(Some(leader.to_string())));
         }
         // The cluster's own records stay available, so that its services can stop in order.
-        if self.split_brain.superior().is_some() && operation.uses_user_keys() {
-            return Some(self.split_brain.not_while_contested());
+        let is_contested =
+            self.split_brain.has_foreign_nodes() || self.split_brain.superior().is_some();
+        if is_contested
+            && operation.uses_user_keys()
+            && let Some(refusal) = self.split_brain.refusal_of_keys(&self.situation())
+        {
+            return Some(refusal);
         }
         if !operation.fits() {
             return Some(Answer::TooLarge(MAX_VALUE as u64));
