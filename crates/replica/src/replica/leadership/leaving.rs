@@ -8,7 +8,8 @@ impl Replica {
     /// Stops once another node leads, or if none takes over in time.
     pub(crate) fn leave(&mut self) {
         if self.role() != Some(Role::Leader) || self.older_build().is_some() {
-            if self.is_taking_over() || (!self.is_led() && self.has_online_partner()) {
+            let needs_leader = self.has_online_partner() || self.is_scaling_down();
+            if self.is_taking_over() || (!self.is_led() && needs_leader) {
                 // Only a leader can see to it that one of the two decides alone.
                 self.leaving = Some(self.now + 2 * self.campaign_timeout());
             } else if !self.passes_vote_on() {

@@ -469,7 +469,15 @@ impl Replica {
 
     /// The voter that takes over from a leader that is about to stop.
     pub(crate) fn heir(&self) -> Option<NodeKey> {
-        let but = self.predecessor_that_stops().into_iter().collect();
+        let mut but: BTreeSet<NodeKey> = self.predecessor_that_stops().into_iter().collect();
+        if self.shrinks_with_nodes() {
+            but.extend(
+                self.growth
+                    .farewells
+                    .keys()
+                    .filter(|key| self.is_stopping(**key)),
+            );
+        }
         self.best_successor_but(&but)
     }
 
@@ -500,7 +508,7 @@ impl Replica {
         let change = match (spares.first(), stops) {
             (Some(successor), _) => MemberChange::Promote(*successor),
             (None, Some(stops)) => MemberChange::Demote(stops),
-            (None, None) => return self.has_online_partner(),
+            (None, None) => return self.has_online_partner() || self.is_scaling_down(),
         };
         let members = vec![change];
         self.consensus(raft::Input::Reconfigure {
@@ -582,6 +590,21 @@ impl Replica {
     /// Whether each voter that stops gives up its vote. Without keys, the last node would create a new cluster instead.
     fn shrinks_with_nodes(&self) -> bool {
         self.split_brain.refounds() && !self.store.is_free_of_user_keys()
+    }
+
+    /// Whether this voter has to pass its vote on to members that keep running, even if that means waiting for an election.
+    pub(crate) fn is_scaling_down(&self) -> bool {
+        let me = self.endpoint.key;
+        let stays =
+            |key| key != me && !self.is_stopping(key) && self.reaches(key, &self.called(key));
+        self.shrinks_with_nodes()
+            && self.is_voter(me)
+            && !self.live.is_empty()
+            && self.no_quorum().is_none()
+            && self
+                .raft
+                .as_ref()
+                .is_some_and(|raft| raft.configuration().all_members().any(stays))
     }
 
     /// Takes note of a voter that has gone. Its will may overtake its farewell, and its network be down before it stops,
