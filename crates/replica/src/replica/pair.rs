@@ -198,7 +198,11 @@ impl Replica {
         let node = self.situation();
         matches!(
             self.lobby.standing_trouble(),
-            Some(Trouble::KeysOffline { .. } | Trouble::KeysOnDisk { .. })
+            Some(
+                Trouble::KeysOffline { .. }
+                    | Trouble::KeysOnDisk { .. }
+                    | Trouble::Leaderless { .. }
+            )
         ) || self.no_quorum().is_some()
             && node.is_free_of_keys()
             && node.cluster_has_keys()

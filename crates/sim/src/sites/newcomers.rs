@@ -111,7 +111,12 @@ impl World {
             "{checker}: no node leads, and none says why"
         );
         let keys = |host: &usize| keys_on(&self.hosts[*host].disk, false).len();
-        let best = nodes.iter().copied().max_by_key(keys).expect("a node");
+        let log_end = |host: &usize| self.hosts[*host].replica().map(|it| it.status().last_index);
+        let best = nodes
+            .iter()
+            .copied()
+            .max_by_key(|host| (keys(host), log_end(host)))
+            .expect("a node");
         let is_rival =
             |host: &usize| keys(host) > 0 && self.hosts[*host].cluster != self.hosts[best].cluster;
         if nodes.iter().any(is_rival) {
@@ -183,7 +188,12 @@ impl World {
     pub(super) fn try_rebuilt_machine(&mut self) {
         // Events of the last faults may still be due.
         self.run_until(self.now + 3 * AFTER);
-        let (name, kept) = (self.hosts[0].name.clone(), self.draw_retained());
+        let name = self.hosts[0].name.clone();
+        // The new node only waits if the broker remembers the pair.
+        let kept = match self.rng.chance(0.2) {
+            true => Retained::Kept,
+            false => Retained::Lost,
+        };
         self.cut_all_power(kept);
         self.rebuild(0);
         self.give_other_key(0);
