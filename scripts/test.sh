@@ -40,24 +40,31 @@ touch "$MQRAFT_SKIPPED"
 size=${MQRAFT_TEST_SIZE:-sample}
 cargo_test=(cargo test --workspace --locked --no-fail-fast)
 
+# in_background NAME ARGUMENT…: starts `cargo test` with its output in the file NAME, and adds the job to `started`.
+in_background() {
+  (
+    # A background job would otherwise ignore Ctrl-C.
+    trap - INT QUIT
+    exec "${cargo_test[@]}" "${@:2}"
+  ) >"$scratch/$1" 2>&1 &
+  started+=($!)
+}
+
 # Cargo runs one test program after the other, but the end-to-end tests mostly wait. This runs the other programs
 # meanwhile, and prints their output afterwards.
 run_side_by_side() {
-  local others rest result=0
+  local others job started=() result=0
   mapfile -t others < <("${cargo_test[@]}" --no-run --color never 2>&1 | sed -n -e '/\/landing-/d' \
     -e 's/^ *Executable tests\/.*\/\(.*\)-[0-9a-f]*)$/--test=\1/p' \
     -e 's/^ *Executable .*\/examples\/\(.*\)-[0-9a-f]*)$/--example=\1/p')
   [ ${#others[@]} -gt 0 ] || { echo "cargo names no test programs"; return 1; }
-  (
-    # A background job would otherwise ignore Ctrl-C.
-    trap - INT QUIT
-    "${cargo_test[@]}" --lib --bins "${others[@]}" || result=$?
-    "${cargo_test[@]}" --doc && exit "$result"
-  ) >"$scratch/rest" 2>&1 &
-  rest=$!
-  RUST_TEST_THREADS=${RUST_TEST_THREADS:-12} "${cargo_test[@]}" --test landing || result=$?
-  wait "$rest" || result=$?
-  cat "$scratch/rest"
+  # These mostly compute, so more threads would only delay the others.
+  RUST_TEST_THREADS=2 in_background unit --lib --bins
+  in_background integration "${others[@]}"
+  in_background doc --doc
+  RUST_TEST_THREADS=${RUST_TEST_THREADS:-16} "${cargo_test[@]}" --test landing || result=$?
+  for job in "${started[@]}"; do wait "$job" || result=$?; done
+  cat "$scratch"/{unit,integration,doc}
   return "$result"
 }
 
