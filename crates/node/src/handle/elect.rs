@@ -84,7 +84,8 @@ impl RaftNode {
     ///
     /// **Writes that only the missing nodes have are lost, and a node without data starts an empty cluster.** When nodes
     /// of `elect` return to a cluster that has continued without them, they save their state as `set-aside-N.snapshot` in
-    /// their data directories, and join it again.
+    /// their data directories, and join it again. An empty cluster is separate from theirs: if it has stored keys by
+    /// then, one of the two yields, and an operator has to choose.
     ///
     /// # Errors
     ///

@@ -84,8 +84,8 @@
 //!
 //! To add a command, upgrade all programs before any of them submits it. If you change the state's fields or what
 //! `apply` does, also raise [`StateMachine::VERSION`], and keep the old rules in [`StateMachine::apply_earlier`], so that
-//! acknowledged commands keep their effect. The new program writes a snapshot after its first command. From then on the
-//! old rules are needed only for older backups.
+//! acknowledged commands keep their effect. The new program writes a snapshot in the background after its first command. Once
+//! that is stored, the old rules are needed only for older backups.
 //!
 //! # Limits
 //!

@@ -287,3 +287,38 @@ fn what_cannot_be_read_back_is_never_stored() {
     let sealed = a.snapshot().unwrap().seal::<Lossy>(a.manifest);
     assert!(matches!(sealed, Err(Fault::Serialization { .. })));
 }
+
+#[test]
+fn a_log_that_was_upgraded_under_0_3_is_replayed_as_it_was_then() {
+    /// Has no `apply_earlier`.
+    #[derive(Default, Serialize, Deserialize)]
+    struct Upgraded(Sum<2>);
+    impl StateMachine for Upgraded {
+        type Command = Command;
+        type Output = String;
+        const VERSION: u32 = 2;
+        fn apply(&mut self, command: Command) -> String {
+            self.0.apply(command)
+        }
+    }
+
+    let (old, mut new) = (
+        submit(&mut fresh::<Sum>(1), Command::Add(1)),
+        fresh::<Sum<2>>(2),
+    );
+    apply(&mut new, &old).unwrap();
+    let batches = [old, submit(&mut new, Command::Add(10))];
+    let replay = |keeps_rules| {
+        let log = batches.clone().map(|batch| {
+            to_bytes(&Batch {
+                keeps_rules,
+                ..batch
+            })
+        });
+        let mut core = fresh::<Upgraded>(3);
+        core.replay((1..).zip(log.iter().map(|bytes| &bytes[..])))
+            .map(|()| core.state.0.total)
+    };
+    assert_eq!(replay(None).unwrap(), 22);
+    assert!(matches!(replay(Some(true)), Err(Fault::EarlierVersion(1))));
+}
