@@ -59,10 +59,10 @@ run_side_by_side() {
     -e 's/^ *Executable .*\/examples\/\(.*\)-[0-9a-f]*)$/--example=\1/p')
   [ ${#others[@]} -gt 0 ] || { echo "cargo names no test programs"; return 1; }
   # These mostly compute, so more threads would only delay the others.
-  RUST_TEST_THREADS=2 in_background unit --lib --bins
+  RUST_TEST_THREADS=4 in_background unit --lib --bins
   in_background integration "${others[@]}"
   in_background doc --doc
-  RUST_TEST_THREADS=${RUST_TEST_THREADS:-16} "${cargo_test[@]}" --test landing || result=$?
+  RUST_TEST_THREADS=${RUST_TEST_THREADS:-14} "${cargo_test[@]}" --test landing || result=$?
   for job in "${started[@]}"; do wait "$job" || result=$?; done
   cat "$scratch"/{unit,integration,doc}
   return "$result"

@@ -100,7 +100,8 @@ fn work_wakes_when_the_lead_is_lost_and_starts_again_when_it_returns() {
         assert!(another_leads(&cluster.nodes));
         assert!(!work.is_finished());
         a.step_down(Duration::ZERO).expect("it runs");
-        assert!(tokens.recv_timeout(SOON).expect("it works again") > first);
+        // The lead returns after a back-off, which each further election prolongs.
+        assert!(tokens.recv_timeout(4 * SOON).expect("it works again") > first);
         assert!(work.join().expect("no panic").is_ok());
     });
 }

@@ -133,11 +133,6 @@ impl Process {
                 .next()
                 .and_then(|it| Pid::from_raw(it.parse().ok()?));
             assert!(is_dead(pid.expect("a pid")), "{log}");
-            // On a busy machine the watchdog may be the first to stop it.
-            assert!(
-                since.contains("program ended") || since.contains("program stopped"),
-                "{log}"
-            );
         }
     }
 

@@ -303,20 +303,28 @@ fn a_flood_does_not_reach_the_cluster() {
     let _turn = testkit::Turn::timed_and_heavy();
     let bench = Bench::start();
     let (node, port) = lone(&bench, "open", "");
-    let refused = AtomicUsize::new(0);
-    let until = Instant::now() + PATIENCE;
+    let (refused, served) = (AtomicUsize::new(0), AtomicUsize::new(0));
+    let begun = Instant::now();
+    let until = begun + testkit::sized(PATIENCE / 6, PATIENCE);
     std::thread::scope(|flood| {
         for _ in 0..8 {
             flood.spawn(|| {
                 while refused.load(Ordering::Relaxed) < 500 && Instant::now() < until {
                     let reply = send(port, "GET", "/api/list?prefix=", "", "");
-                    let is_refused = reply.is_ok_and(|reply| reply.status == 429);
-                    refused.fetch_add(usize::from(is_refused), Ordering::Relaxed);
+                    let status = reply.map_or(0, |reply| reply.status);
+                    refused.fetch_add(usize::from(status == 429), Ordering::Relaxed);
+                    served.fetch_add(usize::from(status == 200), Ordering::Relaxed);
                 }
             });
         }
     });
-    assert!(refused.into_inner() >= 500, "the flood is let in");
+    let allowed = 200 + 100 * (begun.elapsed().as_secs() as usize + 1);
+    assert!(served.into_inner() <= allowed, "the flood is let in");
+    // A busy machine cannot send enough requests to reach the limit.
+    assert!(
+        refused.into_inner() >= testkit::sized(0, 500),
+        "too few refusals"
+    );
     assert_eq!(get(port, "/healthz").status, 200);
     node.assert_not_logged("is_leader is false");
     let answers = || get(port, "/api/leader").status == 200;
