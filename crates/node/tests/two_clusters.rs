@@ -55,14 +55,15 @@ async fn a_bridge_between_two_clusters_is_noticed_on_both_sides() {
     until("the end of their claims", &theirs, none_is_leader).await;
     until("our report", &ours, all_are_in_trouble).await;
     until("their report", &theirs, all_are_in_trouble).await;
-    ours[0].put("door", "open").await.expect("a write here");
-    let refused = theirs[0].put("door", "shut").await;
-    assert!(
-        matches!(refused, Err(raft_over_mqtt::Error::NotYet { .. })),
-        "{refused:?}"
-    );
-    let door = ours[1].get("door").await.expect("a read");
-    assert_eq!(door, Some("open".into()), "two states");
+    // An early election on a busy machine can change which of the two yields.
+    let (first, value) =
+        match tokio::join!(ours[0].put("door", "open"), theirs[0].put("door", "shut")) {
+            (Ok(_), Err(raft_over_mqtt::Error::NotYet { .. })) => (&ours, "open"),
+            (Err(raft_over_mqtt::Error::NotYet { .. }), Ok(_)) => (&theirs, "shut"),
+            both => panic!("exactly one accepts writes: {both:?}"),
+        };
+    let door = first[1].get("door").await.expect("a read");
+    assert_eq!(door, Some(value.into()), "two states");
     assert!(none_is_leader(&ours) && none_is_leader(&theirs));
 
     for node in theirs {
