@@ -86,7 +86,10 @@ impl World {
         for host in self.voters() {
             self.die(host, Death::Host);
         }
-        self.kill_broker(self.hosts[0].links[0].broker, kept, SECOND);
+        // A bridge would bring the retained messages back from any broker that kept running.
+        for broker in 0..self.brokers.all.len() {
+            self.kill_broker(broker, kept, SECOND);
+        }
     }
 
     // After all has healed.
