@@ -168,7 +168,9 @@ impl Process {
 
     /// Waits for the end; `None` if a signal ended the process.
     pub fn exit_code(&mut self) -> Option<i32> {
-        let ended = wait_for(PATIENCE, || self.has_ended());
+        // Commands that measure a slow link need most of the usual deadline even on a quiet machine.
+        let deadline = testsize::sized(3 * PATIENCE, PATIENCE);
+        let ended = wait_for(deadline, || self.has_ended());
         assert!(ended, "{} does not end: {}", self.words, self.log());
         self.child.wait().expect("a child of ours").code()
     }
