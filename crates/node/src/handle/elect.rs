@@ -90,7 +90,7 @@ impl RaftNode {
     /// # Errors
     ///
     /// [`Error::TimedOut`] if there is still no leader after three request timeouts, as when this node has no data and
-    /// a running one has. [`Error::NotYet`] while another cluster that takes precedence is online.
+    /// a running one has, or had not finished joining. [`Error::NotYet`] while another cluster that takes precedence is online.
     pub async fn take_over(&self) -> Result<()> {
         let limit = self.kv().timeout().saturating_mul(TAKE_OVER_TIMEOUTS);
         let (deadline, kv) = (
