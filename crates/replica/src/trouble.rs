@@ -92,7 +92,7 @@ pub enum Trouble {
     },
     /// The broker shows a cluster with keys, and none of the nodes that store them is online.
     KeysOffline {
-        /// Those nodes.
+        /// The nodes that store the keys.
         nodes: Vec<String>,
     },
     /// Another data directory of this machine holds keys, and its cluster is offline.

@@ -109,7 +109,7 @@ pub(crate) struct ForeignClusterState {
     /// An operator has formed its cluster, or has recovered ours from it.
     pub(super) is_deliberate: bool,
     pub(super) rank: Rank,
-    /// It stores user keys.
+    /// Whether the foreign node stores user keys.
     pub(super) has_keys: bool,
     pub(super) needs_no_echo: bool,
     pub(super) report: Report,
