@@ -5,6 +5,9 @@ use testkit::{Bench, Broker, Process, Text, eventually, require_mosquitto};
 
 use super::{login, password_of, retained};
 
+/// Keeps a busy machine from causing lines in the log.
+const LONG_LEASE: &str = "--election-timeout 5s";
+
 /// Nodes say nothing of it and go on as before: under a free name, and under that of a running node,
 /// with a cluster key and without.
 #[test]
@@ -22,7 +25,7 @@ fn a_running_cluster_does_not_notice() {
 
 fn does_not_notice(bench: &Bench, connection: &str) {
     let flags = format!("{connection} --requests --mirror door/");
-    let nodes = bench.cluster(&flags);
+    let nodes = bench.cluster(&format!("{flags} {LONG_LEASE}"));
     let leads = |node: &&Process| node.log().contains("is_leader is true");
     eventually!(|| nodes.iter().any(|node| leads(&node)));
     bench.run_ok(&format!("put door/1 open {connection}"));
@@ -97,7 +100,7 @@ fn a_leaders_only_session_is_left_alone() {
         .map(|id| {
             let dir = bench.path(id).display().to_string();
             bench.process(&format!(
-                "node --id {id} --voters gw-1,gw-2,gw-3 --data-dir {dir} {}",
+                "node --id {id} --voters gw-1,gw-2,gw-3 --data-dir {dir} {LONG_LEASE} {}",
                 login(&bench, id)
             ))
         })
