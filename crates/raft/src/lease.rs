@@ -59,8 +59,25 @@ impl Raft {
         let State::Leader(leadership) = &self.state else {
             return None;
         };
+        self.confirmed_lease(leadership)
+            .filter(|_| !leadership.withdrawn)
+    }
+
+    /// The lease under which running work may finish during a transfer. It ends with [`crate::Input::Relinquished`] or
+    /// the transfer's patience. No successor is asked before that, so it is as exclusive as [`Raft::lease`].
+    pub fn finishing_lease(&self) -> Option<Lease> {
+        let State::Leader(leadership) = &self.state else {
+            return None;
+        };
+        let deadline = leadership.transfer.as_ref()?.waits_for_work_until()?;
+        let lease = self.confirmed_lease(leadership)?;
+        let until = lease.until.min(deadline);
+        Some(Lease { until, ..lease })
+    }
+
+    fn confirmed_lease(&self, leadership: &Leadership) -> Option<Lease> {
         let opened = self.commit_index >= leadership.epoch_opened;
-        if self.sessions.is_empty() || leadership.withdrawn || !opened {
+        if self.sessions.is_empty() || !opened {
             return None;
         }
         let configuration = self.configuration();

@@ -57,6 +57,10 @@ impl Transfer {
         !matches!(self.stage, Stage::Relinquishing { .. })
     }
 
+    pub(crate) fn waits_for_work_until(&self) -> Option<Time> {
+        (!self.is_due() && !self.relinquished).then(|| self.deadline())
+    }
+
     pub(crate) fn deadline(&self) -> Time {
         match self.stage {
             Stage::Relinquishing { until } | Stage::CatchingUp { until } => until,

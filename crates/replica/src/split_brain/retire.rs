@@ -34,7 +34,7 @@ use super::situation::Situation;
 use super::summary::{BOOKKEEPING, holds_only_presence_and, retired_for};
 use super::{Action, SplitBrain};
 use crate::name::Name;
-use crate::state::reserved::{DRAINS, HISTORY, RETIRED, SERVICES};
+use crate::state::reserved::{CONSUMERS, DRAINS, HISTORY, RETIRED, SERVICES};
 use crate::state::{self, KeyRange};
 use crate::trouble::Trouble;
 use crate::wire::{Formation, Hello, Holds, Write, name};
@@ -244,7 +244,8 @@ impl SplitBrain {
             return;
         }
         let leads = node.leads() && node.applied_term == node.term();
-        let records = [SERVICES, HISTORY, DRAINS].map(|prefix| KeyRange::Prefix(prefix.into()));
+        let records =
+            [SERVICES, HISTORY, DRAINS, CONSUMERS].map(|prefix| KeyRange::Prefix(prefix.into()));
         let bookkeeping = BOOKKEEPING.map(|key| KeyRange::Key(key.into()));
         let records = [&records[..], &bookkeeping].concat();
         let is_record = |key: &Bytes| records.iter().any(|range| range.contains(key));

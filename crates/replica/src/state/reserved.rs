@@ -23,6 +23,9 @@ pub const DRAINS: &str = "_/drain/";
 /// The prefix of the keys by which services reserve addresses, units, containers and directories.
 pub const RESOURCES: &str = "_/resource/";
 
+/// The prefix of the keys that list the topic filters of each consumer's session at the broker.
+pub const CONSUMERS: &str = "_/consumer/";
+
 /// The prefix of the queues of locks.
 pub const LOCKS: &str = "_/lock/";
 

@@ -51,6 +51,35 @@ fn who_hands_over_stays_to_vote() {
     assert!(world.node(old.as_str()).replica.has_stopped());
 }
 
+#[test]
+fn work_may_finish_during_a_hand_over_but_never_beside_the_successor() {
+    for ending in ["finished", "too slow", "cut off"] {
+        let mut world = World::of("raft", "plant", &ABC, KeyRing::insecure());
+        world.run(Duration::from_secs(3));
+        let old = world.leader().unwrap();
+        let may_finish = |world: &World| {
+            let lease = world.node(old.as_str()).replica.finishing_lease();
+            lease.is_some_and(|lease| world.now < lease.until)
+        };
+        assert!(!may_finish(&world));
+        world.nodes.get_mut(&old).unwrap().holds_on = true;
+        world.step(&old, vec![Input::Leave]);
+        world.run(Duration::from_secs(4));
+        assert!(may_finish(&world), "the lease is still renewed");
+        assert_eq!(exclusive(&world), None);
+        match ending {
+            "finished" => drop(world.step(&old, vec![Input::Relinquished])),
+            "cut off" => world.vanish(old.as_str()),
+            _ => {}
+        }
+        let has_successor = (0..2_000).any(|_| {
+            world.run(STEP);
+            exclusive(&world).is_some()
+        });
+        assert!(has_successor && !may_finish(&world), "{ending}");
+    }
+}
+
 /// The node that is the only leader at this moment.
 fn exclusive(world: &World) -> Option<Name> {
     let holds = |lease: Lease| lease.from <= world.now && world.now < lease.until;

@@ -83,6 +83,16 @@ impl Replica {
         self.split_brain.limit_lease(&node, raft.lease()?)
     }
 
+    /// The lease under which running work may finish during a hand-over, which withdraws [`Replica::lease`].
+    pub fn finishing_lease(&self) -> Option<Lease> {
+        let lease = self.raft.as_ref()?.finishing_lease()?;
+        let node = self.situation();
+        if self.phase != Phase::Running || self.split_brain.is_barred(&node) || !self.can_work() {
+            return None;
+        }
+        self.split_brain.limit_lease(&node, lease)
+    }
+
     /// The node's own metric, also while it has stepped down.
     pub fn metric(&self) -> Metric {
         self.preference.metric
