@@ -7,6 +7,7 @@ use serde::Serialize;
 
 use crate::data::Sum;
 use crate::failure::Failure;
+use crate::messaging::MessageInfo;
 use crate::session::SessionEvent;
 
 /// The result of a request: an answer or a failure.
@@ -85,6 +86,17 @@ pub enum Answer {
     },
     Event(Event),
     SessionEvents(Vec<SessionEvent>),
+    Messages(Vec<MessageInfo>),
+    /// A message for a consumer's handler, with its number and the leader's fencing token.
+    Delivery {
+        delivery: u64,
+        token: u64,
+        message: MessageInfo,
+    },
+    /// The lead was lost while the delivery with this number was being handled.
+    Cancelled {
+        cancelled: u64,
+    },
 }
 
 /// A key as it stands.

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, mpsc};
 use std::time::{Duration, Instant};
 
+use futures_util::FutureExt;
 use tokio::task::AbortHandle;
 
 use crate::answer::{Answer, Reply};
@@ -74,9 +75,11 @@ impl Engine {
             return number;
         }
         let is_ending = matches!(request.operation, Operation::Stop | Operation::Release);
-        // Held until it is noted: the task takes the note away before it answers.
-        let mut asked = lock(&self.inner.asked);
-        let task = self.runtime.spawn(async move {
+        let is_ordered = matches!(
+            request.operation,
+            Operation::Publish { .. } | Operation::Handled { .. }
+        );
+        let mut work = Box::pin(async move {
             let on = request.on;
             let node = inner.handles.node(on).ok();
             let warn = |failure| inner.warn(number, failure);
@@ -87,11 +90,22 @@ impl Engine {
                 (Err(failure), Some(node)) => Err(node.explain(failure).await),
                 (done, _) => done,
             };
-            let done = match inner.handles.get(on) {
+            match inner.handles.get(on) {
                 Some(Handle::Cluster(access, _)) => access.explain(done).await,
                 _ => done,
-            };
-            inner.answer(number, done);
+            }
+        });
+        // These take their place in a queue at the first poll, which therefore happens here.
+        let _inside = self.runtime.enter();
+        let early = is_ordered.then(|| work.as_mut().now_or_never()).flatten();
+        let inner = Arc::clone(&self.inner);
+        // Held until it is noted: the task takes the note away before it answers.
+        let mut asked = lock(&self.inner.asked);
+        let task = self.runtime.spawn(async move {
+            match early {
+                Some(done) => inner.answer(number, done),
+                None => inner.answer(number, work.await),
+            }
         });
         asked.insert(number, (!is_ending).then(|| task.abort_handle()));
         number
@@ -156,7 +170,7 @@ impl Engine {
             task.abort();
         }
         let handles = std::mem::take(&mut *lock(&self.inner.handles.0)).into_values();
-        let is_claim = |handle: &Handle| matches!(handle, Handle::Claim(_));
+        let is_claim = |handle: &Handle| matches!(handle, Handle::Claim(_) | Handle::Consumer(_));
         let (claims, others): (Vec<Handle>, Vec<Handle>) = handles.partition(is_claim);
         let deadline = Instant::now() + patience;
         // A lock is released through its node or client.

@@ -139,6 +139,12 @@ impl Failure {
     }
 }
 
+impl std::fmt::Display for Failure {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&self.message)
+    }
+}
+
 impl From<Excess> for Failure {
     fn from(excess: Excess) -> Failure {
         Failure::new("TOO_LARGE", excess.to_string())

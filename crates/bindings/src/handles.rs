@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 
+use raft_over_mqtt::messaging::Subscription;
 use raft_over_mqtt::{Cluster, Error, JsonApi, Watch};
 
 use crate::candidate::Entrant;
@@ -10,6 +11,7 @@ use crate::claim::Claim;
 use crate::closing::{Closing, Notice};
 use crate::failure::Failure;
 use crate::lock;
+use crate::messaging::Consumer;
 use crate::node::Node;
 use crate::session::Session;
 use crate::silence::Silence;
@@ -50,6 +52,8 @@ pub(crate) enum Handle {
     Claim(Arc<Mutex<Option<Claim>>>),
     Candidate(Entrant),
     Session(Arc<Session>),
+    Subscription(Arc<tokio::sync::Mutex<Subscription>>),
+    Consumer(Arc<Consumer>),
 }
 
 impl Handle {
@@ -80,7 +84,8 @@ impl Handle {
                     claim.release().await?;
                 }
             }
-            Handle::Watch(..) | Handle::Candidate(_) => {}
+            Handle::Consumer(consumer) => consumer.end().await,
+            Handle::Watch(..) | Handle::Candidate(_) | Handle::Subscription(_) => {}
         }
         Ok(())
     }
@@ -131,6 +136,13 @@ impl Handles {
         match self.get(number) {
             Some(Handle::Candidate(entrant)) => Ok(entrant),
             _ => Err(Failure::closed("the candidate")),
+        }
+    }
+
+    pub(crate) fn consumer(&self, number: u64) -> Result<Arc<Consumer>, Failure> {
+        match self.get(number) {
+            Some(Handle::Consumer(consumer)) => Ok(consumer),
+            _ => Err(Failure::closed("the consumer")),
         }
     }
 

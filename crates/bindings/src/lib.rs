@@ -16,7 +16,6 @@
 
 mod abandoned;
 mod answer;
-mod caller;
 mod candidate;
 mod claim;
 mod closing;
@@ -24,10 +23,10 @@ mod data;
 mod engine;
 mod failure;
 mod handles;
+mod messaging;
 mod node;
 mod operations;
 mod options;
-mod outbox;
 mod presence;
 mod request;
 mod runtime;
@@ -36,7 +35,6 @@ mod session;
 pub mod signals;
 mod silence;
 mod stall;
-mod subscriptions;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -44,6 +42,7 @@ pub use answer::{Answer, Change, Entry, Event, MemberInfo, NodeInfo, Outcome, Re
 pub use data::{Millis, Range, Sum};
 pub use engine::Engine;
 pub use failure::{Failure, Spelling};
+pub use messaging::MessageInfo;
 pub use node::NodeState;
 pub use options::{HandOverOptions, OneOrMany, Options, SwitchOr};
 pub use request::Request;

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
+use raft_over_mqtt::messaging::PublishOptions;
 use raft_over_mqtt::{
     Client, Contender, Data, Excess, JsonApi, JsonReply, KeyRange, Kv, LeaseId, Progress, Value,
     Write, WriteAccess, Written,
@@ -17,6 +18,7 @@ use crate::data::{Millis, Sum};
 use crate::failure::Failure;
 use crate::handles::{Handle, Handles};
 use crate::lock;
+use crate::messaging::{Consumer, checked_qos, next_batch};
 use crate::node::Node;
 use crate::request::{Operation, Request};
 use crate::session::Session;
@@ -279,6 +281,48 @@ pub(crate) async fn carry_out(
                 value: Data(value),
                 token: token.value(),
             })
+        }
+        Operation::Publish {
+            topic,
+            payload,
+            qos,
+            retain,
+            delivery,
+        } => {
+            let options = PublishOptions::default()
+                .qos(checked_qos(qos)?)
+                .retain(retain == Some(true));
+            if let Some(delivery) = delivery {
+                let out = handles.consumer(on)?.output(delivery)?;
+                out.publish_with(topic, payload.0, options).await?;
+            } else {
+                let messaging = handles.api(on)?.cluster().messaging();
+                messaging.publish_with(topic, payload.0, options).await?;
+            }
+            Answer::Nothing
+        }
+        Operation::Subscribe { filter, qos } => {
+            let messaging = handles.api(on)?.cluster().messaging();
+            let subscription = messaging.subscribe_with(filter, checked_qos(qos)?).await?;
+            return made(Handle::Subscription(Arc::new(subscription.into())));
+        }
+        Operation::Consume { name, filters } => {
+            let consumer = Consumer::start(handles.node(on)?.raft.clone(), name, filters);
+            return made(Handle::Consumer(Arc::new(consumer)));
+        }
+        Operation::RemoveConsumer { name } => {
+            handles.node(on)?.raft.remove_consumer(&name).await?;
+            Answer::Nothing
+        }
+        Operation::Receive => match handles.get(on) {
+            Some(Handle::Subscription(it)) => {
+                Answer::Messages(next_batch(&mut *it.lock().await).await)
+            }
+            _ => handles.consumer(on)?.next().await?,
+        },
+        Operation::Handled { delivery, error } => {
+            handles.consumer(on)?.on_handled(delivery, error);
+            Answer::Nothing
         }
         Operation::Session { options } => {
             let (options, client_id) = options.session()?;

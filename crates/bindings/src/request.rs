@@ -6,7 +6,7 @@ use serde::Deserialize;
 use crate::candidate::CandidateOptions;
 use crate::data::{Millis, Range};
 use crate::options::Options;
-use crate::outbox::Call;
+use crate::session::Call;
 
 /// A request.
 #[derive(Clone, Debug, Deserialize)]
@@ -142,7 +142,34 @@ pub(crate) enum Operation {
     Elected {
         name: String,
     },
-    // The program's own messages, which have nothing to do with the cluster.
+    // The program's own messages.
+    /// Publishes through a node or client, or through a consumer on behalf of a `delivery`.
+    Publish {
+        topic: String,
+        payload: Data,
+        qos: Option<u8>,
+        retain: Option<bool>,
+        delivery: Option<u64>,
+    },
+    Subscribe {
+        filter: String,
+        qos: Option<u8>,
+    },
+    Consume {
+        name: String,
+        filters: Vec<String>,
+    },
+    RemoveConsumer {
+        name: String,
+    },
+    /// The next messages of a subscription, or the next event of a consumer.
+    Receive,
+    /// A consumer's handler has returned, or has failed with `error`.
+    Handled {
+        delivery: u64,
+        error: Option<String>,
+    },
+    // The MQTT client of programs for 1.2.1.
     Session {
         #[serde(deserialize_with = "Options::read")]
         options: Box<Options>,

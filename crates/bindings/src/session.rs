@@ -1,15 +1,12 @@
-//! A session with a broker for a program's own messages, which have nothing to do with the cluster.
-//!
-//! One task passes the program's calls to the [`Outbox`], and the broker's messages to the program.
+//! The MQTT client of programs for node-raft-over-mqtt 1.2.1, which get all messages as one stream of events.
 
-use mqtt::{Event, Events, Publisher, SessionSetup};
+use mqtt::ordered::{self, CallError, Caller, Client, Kind};
+use mqtt::{Event, PublishError, Publisher, Qos};
 use raft_over_mqtt::Data;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use tokio::sync::{Mutex, mpsc};
 
-use crate::caller::{Caller, Done};
 use crate::failure::Failure;
-use crate::outbox::{Call, Outbox};
 
 /// How many events may wait for a slow program; then the broker waits.
 const MAX_EVENTS: usize = 1_024;
@@ -18,8 +15,29 @@ const MAX_EVENTS: usize = 1_024;
 pub(crate) struct Session {
     publisher: Publisher,
     /// The package bounds this: it has only so many calls under way.
-    calls: mpsc::UnboundedSender<(Call, Caller)>,
+    calls: mpsc::UnboundedSender<(ordered::Call, Caller)>,
     events: Mutex<mpsc::Receiver<SessionEvent>>,
+}
+
+/// A program's call to publish, subscribe or unsubscribe.
+#[derive(Clone, Debug, Deserialize)]
+pub(crate) struct Call {
+    #[serde(with = "KindName")]
+    kind: Kind,
+    topic: String,
+    payload: Option<Data>,
+    #[serde(default)]
+    qos: u8,
+    #[serde(default)]
+    retain: bool,
+}
+
+#[derive(Deserialize)]
+#[serde(remote = "Kind", rename_all = "camelCase")]
+enum KindName {
+    Publish,
+    Subscribe,
+    Unsubscribe,
 }
 
 /// An event of the MQTT session, for its program.
@@ -45,18 +63,13 @@ pub enum SessionEvent {
 
 impl Session {
     /// Connects on the current runtime; the broker need not be there yet.
-    pub(crate) fn start(mut options: mqtt::Options, client_id: String) -> Result<Session, Failure> {
-        // A program cannot split its messages as a node does, so only the broker limits them.
-        options.max_packet = mqtt::MQTT_MAX_PACKET;
-        options.learns_packet_limit = false;
-        let (publisher, from_broker) = mqtt::connect(options, move |epoch| {
-            SessionSetup::without_will(format!("{client_id}-{}", epoch.0), Vec::new())
-        })
-        .map_err(raft_over_mqtt::Error::Mqtt)?;
+    pub(crate) fn start(options: mqtt::Options, client_id: String) -> Result<Session, Failure> {
         let (calls, from_program) = mpsc::unbounded_channel();
         let (to_program, events) = mpsc::channel(MAX_EVENTS);
-        let outbox = Outbox::new(publisher.clone());
-        tokio::spawn(run(outbox, from_broker, from_program, to_program));
+        let client =
+            Client::start(options, client_id, from_program).map_err(raft_over_mqtt::Error::Mqtt)?;
+        let publisher = client.publisher().clone();
+        tokio::spawn(run(client, to_program));
         Ok(Session {
             publisher,
             calls,
@@ -65,9 +78,23 @@ impl Session {
     }
 
     /// Queues a call behind all earlier ones.
-    pub(crate) fn call(&self, call: Call, tell: impl FnOnce(Done) + Send + 'static) {
+    pub(crate) fn call(&self, call: Call, tell: impl FnOnce(Result<(), Failure>) + Send + 'static) {
+        let call = ordered::Call {
+            kind: call.kind,
+            topic: call.topic,
+            payload: call.payload.map(|data| data.0).unwrap_or_default(),
+            // QoS 2 is not supported, and becomes QoS 1.
+            qos: if call.qos == 0 {
+                Qos::AtMostOnce
+            } else {
+                Qos::AtLeastOnce
+            },
+            retain: call.retain,
+        };
         // If the session has ended, the caller is dropped, which tells it so.
-        let _ = self.calls.send((call, Caller::new(tell)));
+        let _ = self
+            .calls
+            .send((call, Caller::new(|done| tell(done.map_err(failure)))));
     }
 
     /// All events that have come, at least one.
@@ -85,30 +112,27 @@ impl Session {
     }
 }
 
-async fn run(
-    mut outbox: Outbox,
-    mut from_broker: Events,
-    mut from_program: mpsc::UnboundedReceiver<(Call, Caller)>,
-    to_program: mpsc::Sender<SessionEvent>,
-) {
-    loop {
-        tokio::select! {
-            call = from_program.recv() => match call {
-                Some((call, caller)) => outbox.push(call, caller),
-                None => return,
-            },
-            event = from_broker.next() => {
-                let Some(event) = event else { return };
-                outbox.on_event(&event);
-                if let Some(event) = for_program(event)
-                    && to_program.send(event).await.is_err()
-                {
-                    return;
-                }
-            }
-            () = outbox.progress() => {}
+async fn run(mut client: Client, to_program: mpsc::Sender<SessionEvent>) {
+    while let Some(event) = client.next().await {
+        if let Some(event) = for_program(event)
+            && to_program.send(event).await.is_err()
+        {
+            return;
         }
-        outbox.advance();
+    }
+}
+
+fn failure(error: CallError) -> Failure {
+    match error {
+        CallError::Closed => Failure::closed("the session"),
+        CallError::Refused(detail) | CallError::Publish(PublishError::Refused { detail }) => {
+            Failure::refused(&detail)
+        }
+        CallError::Publish(PublishError::Unanswered) => Failure::new(
+            "UNKNOWN",
+            format!("{error}, and may or may not have it: check its access list and its limits"),
+        ),
+        error => Failure::option(&error.to_string()),
     }
 }
 

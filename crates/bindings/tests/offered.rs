@@ -87,6 +87,7 @@ node.rs       watch_log           log
 node.rs       members             members
 node.rs       change              - for operators: `mqraft member` does it
 node.rs       kv                  put
+node.rs       messaging           publish
 node.rs       stopped             stop
 node.rs       shutdown            stop
 leadership.rs token               token
@@ -213,6 +214,7 @@ session.rs    end                 release
 client/mod.rs connect             connect
 client/mod.rs through_node        - for the services of `mqraft node`; a program has its node in its own process
 client/mod.rs kv                  put
+client/mod.rs messaging           publish
 client/mod.rs timeout             - for commands, which share one timeout among their requests
 client/mod.rs with_one_deadline   - as `timeout`
 client/mod.rs members             members
@@ -259,6 +261,14 @@ work.rs       node_work           - as `work`
 work.rs       next                - as `work`
 barrier.rs    barrier             - not yet asked for: a watch on a key does it
 barrier.rs    reset_barrier       - as `barrier`
+messaging/client.rs   messaging       publish
+messaging/client.rs   publish         publish
+messaging/client.rs   publish_with    retain
+messaging/client.rs   subscribe       subscribe
+messaging/client.rs   subscribe_with  qos
+messaging/client.rs   close           close
+messaging/consumer.rs consume         consume
+messaging/consumer.rs remove_consumer removeConsumer
 observer.rs   start               - for fleets of thousands of small programs, which are not written in these languages
 ";
 

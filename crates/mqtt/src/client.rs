@@ -22,6 +22,7 @@ use crate::link::{
 };
 use crate::negotiation::Negotiation;
 use crate::options::{Options, OptionsError, Qos};
+use crate::persistent::PendingAck;
 use crate::queue::{Queue, Refused};
 use crate::reason::DisconnectReason;
 use crate::repeats::IsCurrent;
@@ -208,6 +209,33 @@ impl Publisher {
         self.link
             .wanted
             .remove(filters.iter().map(|filter| &**filter));
+    }
+
+    /// Ends subscriptions that a persistent session has from earlier connections. Call it after [`Event::Subscribed`].
+    pub fn unsubscribe_inherited(&self, filters: Vec<String>) {
+        self.link.wanted.remove_inherited(filters);
+    }
+
+    /// Acknowledges a message of a persistent session, once the broker has accepted all that was published before this
+    /// call. If it refuses any of that, the connection ends instead.
+    pub fn acknowledge(&self, packet_id: u16) {
+        let after = self.link.outbound.total();
+        self.link.acks.push_over(PendingAck { packet_id, after });
+    }
+
+    /// How many calls of [`Publisher::acknowledge`] have led to a PUBACK.
+    pub fn sent_acks(&self) -> u64 {
+        self.link.acks.total() - self.link.acks.len() as u64
+    }
+
+    /// Whether the broker still had the persistent session when this client connected.
+    pub fn is_resumed(&self) -> bool {
+        self.link.is_resumed.load(Ordering::Relaxed)
+    }
+
+    /// Waits until it is worth retrying after [`PublishError::Full`]. Only one task may wait at a time.
+    pub async fn room(&self) {
+        self.queue().popped().await;
     }
 
     /// Queues a message for the current session; never waits.
@@ -412,7 +440,12 @@ impl Publisher {
     /// has been sent and acknowledged; at the latest after [`DISCONNECT_DEADLINE`]. No session
     /// follows.
     pub async fn disconnect(&self) {
-        let deadline = Instant::now() + DISCONNECT_DEADLINE;
+        self.disconnect_within(DISCONNECT_DEADLINE).await;
+    }
+
+    /// Like [`Publisher::disconnect`], with another time limit.
+    pub async fn disconnect_within(&self, limit: Duration) {
+        let deadline = Instant::now() + limit;
         self.link.close_outbound();
         self.link.stop.send_if_modified(|stop| {
             let running = matches!(stop, Stop::Run);
@@ -574,7 +607,8 @@ impl Runner {
                 reason,
                 retry_in,
             });
-            if !self.pause(retry_in).await {
+            let was_only_connection = epoch.is_some() && self.options.persistence.is_some();
+            if was_only_connection || !self.pause(retry_in).await {
                 break;
             }
         }
@@ -658,6 +692,9 @@ impl Runner {
         self.link
             .is_local
             .store(session.is_local, Ordering::Relaxed);
+        self.link
+            .is_resumed
+            .store(session.is_resumed, Ordering::Relaxed);
         self.link.addresses.send_replace(session.addresses.clone());
         self.link.epoch.store(self.last_epoch.0, Ordering::Release);
         let epoch = self.last_epoch;

@@ -42,6 +42,8 @@ pub(crate) struct Codec {
     pub(crate) protocol: Protocol,
     /// The largest packet accepted.
     pub(crate) max_incoming: usize,
+    /// The expiry of a persistent session in seconds, or `None` for a clean session.
+    pub(crate) session_expiry: Option<u32>,
 }
 
 /// What CONNECT says.
@@ -123,6 +125,7 @@ pub(crate) enum Received {
         properties: Properties,
         /// At QoS 1: the id to acknowledge.
         packet_id: Option<u16>,
+        duplicate: bool,
     },
     PubAck {
         packet_id: u16,
@@ -150,6 +153,7 @@ pub(crate) struct Accepted {
     pub(crate) max_qos: Qos,
     /// Whether the broker keeps retained messages, as far as it says (MQTT 5 only).
     pub(crate) retains: bool,
+    pub(crate) session_present: bool,
     /// Overrides our keep alive.
     pub(crate) keep_alive_secs: Option<u16>,
 }
@@ -195,15 +199,14 @@ impl Codec {
         }
     }
 
-    /// Clean start, and a session that ends with the connection (the default in MQTT 5).
     pub(crate) fn connect(
         &self,
         connect: &Connect<'_>,
         out: &mut BytesMut,
     ) -> Result<(), DisconnectReason> {
         match self.protocol {
-            Protocol::V5 => encode_v5(&connect_v5(connect, self.max_incoming), out),
-            Protocol::V311 => encode_v311(&connect_v311(connect), out),
+            Protocol::V5 => encode_v5(&connect_v5(connect, self), out),
+            Protocol::V311 => encode_v311(&connect_v311(connect, self), out),
         }
     }
 
@@ -219,6 +222,9 @@ impl Codec {
                 let filters = filters.iter().map(|(filter, qos)| {
                     let mut subscription = v5::SubscribeFilter::new(filter, wire_qos(*qos));
                     subscription.nolocal = no_local.contains(filter);
+                    if self.session_expiry.is_some() {
+                        subscription.retain_forward_rule = v5::RetainForwardRule::Never;
+                    }
                     subscription
                 });
                 let mut subscribe = v5::Subscribe::new_many(filters, None);
@@ -361,7 +367,7 @@ pub(crate) fn complete_disconnect(buffer: &mut BytesMut) {
     }
 }
 
-fn connect_v5(connect: &Connect<'_>, max_packet: usize) -> v5::Packet {
+fn connect_v5(connect: &Connect<'_>, codec: &Codec) -> v5::Packet {
     let will = connect.will.map(|will| v5::LastWill {
         topic: Bytes::copy_from_slice(will.topic.as_bytes()),
         message: will.payload.clone(),
@@ -378,20 +384,24 @@ fn connect_v5(connect: &Connect<'_>, max_packet: usize) -> v5::Packet {
     };
     let mut properties = v5::ConnectProperties::new();
     properties.receive_maximum = Some(RECEIVE_MAXIMUM);
-    properties.max_packet_size = u32::try_from(max_packet).ok();
+    let clean_start = codec.session_expiry.is_none();
+    properties.max_packet_size = u32::try_from(codec.max_incoming)
+        .ok()
+        .filter(|_| clean_start);
+    properties.session_expiry_interval = codec.session_expiry;
     let packet = v5::Connect {
         keep_alive: connect.keep_alive_secs,
         client_id: connect.client_id.to_owned(),
-        clean_start: true,
+        clean_start,
         properties: Some(properties),
     };
     v5::Packet::Connect(packet, will, auth)
 }
 
-fn connect_v311(connect: &Connect<'_>) -> v311::Packet {
+fn connect_v311(connect: &Connect<'_>, codec: &Codec) -> v311::Packet {
     let mut packet = v311::Connect::new(connect.client_id);
     packet.keep_alive = connect.keep_alive_secs;
-    packet.clean_session = true;
+    packet.clean_session = codec.session_expiry.is_none();
     packet.last_will = connect.will.map(|will| v311::LastWill {
         topic: will.topic.clone(),
         message: will.payload.clone(),
@@ -418,10 +428,14 @@ fn received_ack(ack: Ack) -> Result<Received, DisconnectReason> {
 
 fn received_v5(packet: v5::Packet) -> Result<Received, DisconnectReason> {
     Ok(match packet {
-        v5::Packet::ConnAck(connack) => Received::ConnAck(accepted_v5(connack.properties.as_ref())),
+        v5::Packet::ConnAck(connack) => Received::ConnAck(accepted(
+            connack.session_present,
+            connack.properties.as_ref(),
+        )),
         v5::Packet::Publish(publish) => Received::Publish {
             packet_id: packet_id(publish.qos, publish.pkid)?,
             topic: topic(&publish.topic)?,
+            duplicate: publish.dup,
             payload: publish.payload,
             retain: publish.retain,
             properties: Properties::of_v5(publish.properties),
@@ -431,8 +445,9 @@ fn received_v5(packet: v5::Packet) -> Result<Received, DisconnectReason> {
     })
 }
 
-fn accepted_v5(properties: Option<&v5::ConnAckProperties>) -> Accepted {
+fn accepted(session_present: bool, properties: Option<&v5::ConnAckProperties>) -> Accepted {
     Accepted {
+        session_present,
         // Zero is a protocol error; one at a time is the careful reading of it.
         receive_maximum: properties
             .and_then(|properties| properties.receive_max)
@@ -452,10 +467,13 @@ fn accepted_v5(properties: Option<&v5::ConnAckProperties>) -> Accepted {
 
 fn received_v311(packet: v311::Packet) -> Result<Received, DisconnectReason> {
     Ok(match packet {
-        v311::Packet::ConnAck(_) => Received::ConnAck(accepted_v5(None)),
+        v311::Packet::ConnAck(connack) => {
+            Received::ConnAck(accepted(connack.session_present, None))
+        }
         v311::Packet::Publish(publish) => Received::Publish {
             packet_id: packet_id(publish.qos, publish.pkid)?,
             topic: topic(&publish.topic)?,
+            duplicate: publish.dup,
             payload: publish.payload,
             retain: publish.retain,
             properties: Properties::default(),
@@ -512,6 +530,7 @@ mod tests {
 
     fn codec(protocol: Protocol) -> Codec {
         Codec {
+            session_expiry: None,
             protocol,
             max_incoming: 4096,
         }

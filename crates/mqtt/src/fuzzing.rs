@@ -16,6 +16,7 @@ impl Checker {
     pub fn new(is_v5: bool) -> Checker {
         let protocol = if is_v5 { Protocol::V5 } else { Protocol::V311 };
         Checker(Codec {
+            session_expiry: None,
             protocol,
             max_incoming: MAX_PACKET,
         })
@@ -79,6 +80,7 @@ impl Checker {
             retain,
             properties,
             packet_id: id,
+            ..
         })) = received
         else {
             panic!("a publish that was sent is not received: {received:?}");

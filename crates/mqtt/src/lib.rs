@@ -7,8 +7,8 @@
 //!
 //! # Guarantees
 //!
-//! - Every session starts clean. A publish belongs to the session in which it was made, and is
-//!   never sent after a reconnect.
+//! - Every session starts clean, unless it has [`Options::persistence`]. A publish belongs to the
+//!   connection in which it was made, and only [`ordered`] sends it again after a reconnect.
 //! - [`Publisher::publish`] never blocks. It returns an error if the queue is full.
 //! - Every queue is bounded in items and in bytes. If [`Events`] is not read, the session stops
 //!   reading from the broker.
@@ -75,7 +75,10 @@ mod limit;
 mod link;
 mod negotiation;
 mod options;
+pub mod ordered;
 mod oversize;
+mod persistent;
+mod progress;
 mod proxy;
 mod queue;
 mod reason;
@@ -105,6 +108,7 @@ pub use link::{Event, Incoming, SessionEpoch, SessionSetup, is_topic_filter};
 pub use options::{
     MIN_PROGRESS_TIMEOUT, MQTT_MAX_PACKET, Options, OptionsError, Qos, Version, VersionError, Will,
 };
+pub use persistent::Persistence;
 pub use proxy::{Proxy, ProxyError, ProxyUrl};
 pub use reason::DisconnectReason;
 /// Whether a topic, the first argument, matches a filter. No topic that begins with `$` does.

@@ -13,6 +13,7 @@ use crate::codec::{Properties, Publish};
 use crate::encoding::Encoding;
 use crate::limit::LimitSource;
 use crate::options::{Options, Qos, Will};
+use crate::persistent::PendingAck;
 use crate::queue::{Queue, Refused, Weight};
 use crate::reason::DisconnectReason;
 use crate::repeats::IsCurrent;
@@ -64,6 +65,22 @@ pub enum Event {
     },
     /// A message, always after the `Connected` of its session.
     Message(Incoming),
+    /// A message exceeded [`crate::Persistence::max_incoming`], and its payload was discarded.
+    Oversized {
+        /// Its topic.
+        topic: String,
+        /// The size of its packet.
+        size: usize,
+        /// The id to acknowledge, if it came with QoS 1.
+        packet_id: Option<u16>,
+    },
+    /// The inbound queue of a persistent session was full. No message follows: connect again to get the rest.
+    Overflowed,
+    /// The inbound queue of a persistent session had no room for messages with QoS 0.
+    Dropped {
+        /// How many this connection has lost so far.
+        total: u64,
+    },
     /// The broker granted a filter of [`crate::Publisher::subscribe`], in this session.
     Subscribed {
         /// The topic filter.
@@ -116,6 +133,8 @@ pub struct Incoming {
     pub properties: Properties,
     /// Its packet identifier, if it came with QoS 1.
     pub packet_id: Option<u16>,
+    /// Whether the broker may have sent it before.
+    pub duplicate: bool,
 }
 
 /// What the handles and the task share.
@@ -123,6 +142,10 @@ pub(crate) struct Link {
     pub(crate) outbound: Queue<Outgoing>,
     /// What leaves while `outbound` is empty.
     pub(crate) background: Queue<Outgoing>,
+    /// Bounded by the 65,535 packet ids that the broker can have unacknowledged.
+    pub(crate) acks: Queue<PendingAck>,
+    /// The flag Session Present of the latest CONNACK.
+    pub(crate) is_resumed: AtomicBool,
     pub(crate) wanted: Subscriptions,
     pub(crate) inbound: Queue<Event>,
     /// The session that is up, or 0.
@@ -147,6 +170,8 @@ impl Link {
         Self {
             outbound: Queue::new(options.outbound_queue, options.outbound_bytes),
             background: Queue::new(options.outbound_queue, options.outbound_bytes),
+            acks: Queue::new(usize::MAX, usize::MAX),
+            is_resumed: AtomicBool::new(false),
             wanted: Subscriptions::default(),
             inbound: Queue::new(options.inbound_queue, options.inbound_bytes),
             epoch: AtomicU64::new(0),
@@ -249,7 +274,10 @@ impl Weight for Event {
             Self::Subscribed { filter } | Self::SubscribeRefused { filter, .. } => {
                 filter.len() + ITEM_OVERHEAD
             }
+            Self::Oversized { topic, .. } => topic.len() + ITEM_OVERHEAD,
             Self::Connected { .. }
+            | Self::Overflowed
+            | Self::Dropped { .. }
             | Self::NothingRetained { .. }
             | Self::FilesUnusable { .. }
             | Self::PublishRefused { .. }

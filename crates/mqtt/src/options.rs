@@ -172,6 +172,11 @@ pub struct Options {
     pub encode_dots: bool,
     /// A prefix of topics that has another name at the broker. Default: none.
     pub prefix_map: Option<PrefixMap>,
+    /// Resumes the broker's session for this client id, and leaves it there afterwards. Default: none.
+    ///
+    /// Messages then need [`Publisher::acknowledge`](crate::Publisher::acknowledge), and subscriptions ask for no retained
+    /// messages (MQTT 5). There is only one connection, so no acknowledgement or publish can stray into a later one.
+    pub persistence: Option<crate::Persistence>,
     /// The login for `direct://`.
     pub(crate) pass: Option<Pass>,
     /// The names of local sockets, which are used in place of the URL's address.
@@ -255,6 +260,7 @@ impl Options {
             adopt_encoding: false,
             encode_dots: false,
             prefix_map: None,
+            persistence: None,
             pass: None,
             local_sockets: Vec::new(),
         }
@@ -294,6 +300,11 @@ impl Options {
     pub fn is_loopback(&self) -> bool {
         let is_far = matches!(&self.proxy, Proxy::Through(url) if !url.address().is_loopback());
         self.broker.is_loopback() && !is_far
+    }
+
+    /// Whether the broker learns a user from a password or a client certificate.
+    pub fn has_login(&self) -> bool {
+        self.effective_credentials().is_some() || self.tls.certificate.is_some()
     }
 
     pub(crate) fn effective_credentials(&self) -> Option<&Credentials> {

@@ -35,6 +35,18 @@ impl Oversize {
     }
 }
 
+/// The topic of the message at the front of `buffer`, as far as it has arrived.
+pub(crate) fn topic_of(buffer: &[u8]) -> String {
+    let mut body = buffer
+        .iter()
+        .skip(1)
+        .skip_while(|byte| *byte & 0x80 != 0)
+        .skip(1)
+        .copied();
+    let length = u16::from_be_bytes([(); 2].map(|()| body.next().unwrap_or(0)));
+    String::from_utf8_lossy(&Vec::from_iter(body.take(length.into()))).into_owned()
+}
+
 impl Head {
     pub(crate) fn read(buffer: &[u8]) -> Head {
         let Some((&first, rest)) = buffer.split_first() else {

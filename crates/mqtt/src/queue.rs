@@ -26,6 +26,7 @@ pub(crate) struct Queue<T> {
 struct State<T> {
     items: VecDeque<T>,
     bytes: usize,
+    popped: u64,
     closed: bool,
 }
 
@@ -44,6 +45,7 @@ impl<T: Weight> Queue<T> {
             state: Mutex::new(State {
                 items: VecDeque::new(),
                 bytes: 0,
+                popped: 0,
                 closed: false,
             }),
             not_empty: Notify::new(),
@@ -86,6 +88,12 @@ impl<T: Weight> Queue<T> {
         self.state().items.len()
     }
 
+    /// How many items were popped or are still waiting.
+    pub(crate) fn total(&self) -> u64 {
+        let state = self.state();
+        state.popped + state.items.len() as u64
+    }
+
     /// How many items there are, and what they weigh.
     pub(crate) fn load(&self) -> (usize, usize) {
         let state = self.state();
@@ -104,6 +112,7 @@ impl<T: Weight> Queue<T> {
         }
         let item = state.items.pop_front()?;
         state.bytes -= item.weight();
+        state.popped += 1;
         drop(state);
         self.has_room.notify_one();
         Some(item)
@@ -118,7 +127,8 @@ impl<T: Weight> Queue<T> {
                 return Some(item);
             }
             if self.state().closed {
-                return None;
+                // Another thread may have pushed the last item since the attempt above.
+                return self.try_pop();
             }
             self.not_empty.notified().await;
         }

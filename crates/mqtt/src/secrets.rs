@@ -21,6 +21,14 @@ impl Options {
     pub fn check_files(&self) -> Result<(), OptionsError> {
         Secrets::read(self).map(|_| ())
     }
+
+    /// Checks the options and their files without connecting.
+    ///
+    /// # Errors
+    /// Fails like [`crate::connect`].
+    pub fn check(&self) -> Result<(), OptionsError> {
+        self.validate().and_then(|()| self.check_files())
+    }
 }
 
 /// What lets us in, from [`Options`] and the files that they name.

@@ -35,7 +35,9 @@ use crate::limit::PacketLimit;
 use crate::link::{Event, Incoming, Link, Outgoing, Receipt, SessionEpoch, SessionSetup, Stop};
 use crate::negotiation::{Features, Objection};
 use crate::options::{Options, Qos};
-use crate::oversize::{Head, Oversize};
+use crate::oversize::{Head, Oversize, topic_of};
+use crate::persistent::Persistent;
+use crate::progress::{Progress, ProgressClock};
 use crate::queue::Queue;
 use crate::reason::DisconnectReason;
 use crate::repeats::{Repeats, Serial};
@@ -305,11 +307,18 @@ pub(crate) struct Session {
     /// Which messages of the background are under way.
     window: Window,
     clock: ProgressClock,
+    /// How many publishes were encoded.
+    published: u64,
+    persistent: Option<Persistent>,
+    /// The broker had kept a session for this client id.
+    pub(crate) is_resumed: bool,
 }
 
 /// A QoS 1 publish that waits for its PUBACK.
 struct InFlight {
     packet_id: u16,
+    /// How many publishes came before it.
+    number: u64,
     sent: Instant,
     topic: Arc<str>,
     receipt: Option<Receipt>,
@@ -349,7 +358,12 @@ impl Session {
             writer,
             codec: Codec {
                 protocol: features.protocol,
-                max_incoming: options.max_packet,
+                max_incoming: options
+                    .persistence
+                    .map_or(options.max_packet, |it| it.max_incoming),
+                session_expiry: options
+                    .persistence
+                    .map(|it| u32::try_from(it.expiry.as_secs()).unwrap_or(u32::MAX)),
             },
             rx: BytesMut::with_capacity(READ_CHUNK),
             tx: BytesMut::new(),
@@ -370,6 +384,9 @@ impl Session {
             told_limit: options.max_packet,
             window: Window::new(),
             clock: ProgressClock::new(options),
+            published: 0,
+            persistent: options.persistence.map(|_| Persistent::default()),
+            is_resumed: false,
         };
         progress.doing = WAITING_FOR_CONNACK;
         let accepted = session.handshake(attempt, setup).await?;
@@ -443,6 +460,7 @@ impl Session {
     fn apply(&mut self, accepted: &Accepted) {
         self.max_in_flight = usize::from(accepted.receive_maximum).min(MAX_IN_FLIGHT);
         self.max_qos = accepted.max_qos;
+        self.is_resumed = accepted.session_present;
         self.announces_retain = accepted.retains;
         self.retains &= accepted.retains;
         self.limit.on_connected(accepted.max_packet);
@@ -494,6 +512,11 @@ impl Session {
             if let Err(reason) = self.advance(link) {
                 return Ended::Lost(reason);
             }
+            if self.persistent.as_ref().is_some_and(Persistent::has_failed) {
+                let _ = timeout(crate::DISCONNECT_DEADLINE, self.say_goodbye()).await;
+                let detail = Some("it did not accept a message".to_owned());
+                return Ended::Lost(DisconnectReason::ClosedByBroker { detail });
+            }
             let asked = *stop.borrow();
             match asked {
                 Stop::Run => {}
@@ -518,6 +541,7 @@ impl Session {
                 }
                 () = link.outbound.pushed(), if self.tx.len() < WRITE_HIGH_WATER => Ok(()),
                 () = link.background.pushed(), if self.tx.len() < BACKGROUND_HIGH_WATER => Ok(()),
+                () = link.acks.pushed(), if self.persistent.is_some() => Ok(()),
                 () = link.wanted.changed() => Ok(()),
                 () = link.inbound.popped(), if blocked => {
                     // The session itself had stopped reading, so the broker's silence counts from now.
@@ -551,9 +575,12 @@ impl Session {
             self.on_received(packet)?;
             self.deliver(link);
         }
+        // An oversized message may have been the last.
+        self.deliver(link);
         self.encode_asked(link)?;
         let (in_flight, high_water) = (self.max_in_flight, WRITE_HIGH_WATER);
         while self.encode_publish(&link.outbound, in_flight, high_water)? {}
+        self.encode_acks(link)?;
         while !self.repeats.is_empty()
             && self.may_repeat()
             && let Some((copy, serial)) = self.repeats.take_due(Instant::now())
@@ -572,6 +599,19 @@ impl Session {
             }
             self.window.on_sent();
         }
+    }
+
+    fn encode_acks(&mut self, link: &Link) -> Result<(), DisconnectReason> {
+        let answered = self
+            .in_flight
+            .front()
+            .map_or(self.published, |it| it.number);
+        while let Some(persistent) = &self.persistent
+            && let Some(packet_id) = persistent.next_ack(link, answered)
+        {
+            self.codec.puback(packet_id, &mut self.tx)?;
+        }
+        Ok(())
     }
 
     fn may_repeat(&self) -> bool {
@@ -609,7 +649,9 @@ impl Session {
     fn deliver(&mut self, link: &Link) {
         self.report_round_trip(link);
         while let Some(event) = self.undelivered.pop_front() {
-            if let Err(event) = link.offer(event) {
+            if let Some(persistent) = &mut self.persistent {
+                persistent.deliver(event, link);
+            } else if let Err(event) = link.offer(event) {
                 self.undelivered.push_front(event);
                 return;
             }
@@ -628,14 +670,16 @@ impl Session {
                 retain,
                 properties,
                 packet_id,
+                duplicate,
             } => {
-                if let Some(packet_id) = packet_id {
+                if let Some(packet_id) = packet_id.filter(|_| self.persistent.is_none()) {
                     self.codec.puback(packet_id, &mut self.tx)?;
                 }
                 self.undelivered.push_back(Event::Message(Incoming {
                     topic,
                     payload: compact(payload),
                     retained: retain,
+                    duplicate,
                     properties,
                     packet_id,
                 }));
@@ -656,6 +700,9 @@ impl Session {
                     let _ = receipt.send(refused.clone());
                 }
                 if let Some(answer) = refused {
+                    if let Some(persistent) = &mut self.persistent {
+                        persistent.on_failed(publish.number);
+                    }
                     let topic = publish.topic;
                     self.undelivered
                         .push_back(Event::PublishRefused { topic, answer });
@@ -771,6 +818,7 @@ impl Session {
             self.time(Awaited::PubAck(packet_id));
             self.in_flight.push_back(InFlight {
                 packet_id,
+                number: self.published,
                 sent: Instant::now(),
                 topic: publish.topic,
                 receipt,
@@ -780,6 +828,7 @@ impl Session {
             // This broker answers no publish.
             let _ = receipt.send(None);
         }
+        self.published += 1;
         Ok(())
     }
 
@@ -815,6 +864,9 @@ impl Session {
     fn forget_unanswered(&mut self) {
         let is_old = |publish: &InFlight| self.clock.heard >= publish.sent + UNANSWERED;
         while let Some(publish) = self.in_flight.pop_front_if(|publish| is_old(publish)) {
+            if let Some(persistent) = &mut self.persistent {
+                persistent.on_failed(publish.number);
+            }
             let awaited = Awaited::PubAck(publish.packet_id);
             self.timed.take_if(|(timed, _)| *timed == awaited);
         }
@@ -849,6 +901,7 @@ impl Session {
             && self.repeats.is_empty()
             && link.outbound.is_empty()
             && link.background.is_empty()
+            && link.acks.is_empty()
     }
 
     /// Publishes an empty message under `topic`, and tells under which topic the next message comes.
@@ -905,7 +958,7 @@ impl Session {
         while !self.oversize.pass(&mut self.rx) {
             let too_large = match self.codec.decode(&mut self.rx) {
                 Err(reason @ DisconnectReason::PacketTooLarge { .. })
-                    if self.codec.protocol == Protocol::V311 =>
+                    if self.codec.protocol == Protocol::V311 || self.persistent.is_some() =>
                 {
                     reason
                 }
@@ -915,7 +968,14 @@ impl Session {
                 Head::Other => return Err(too_large),
                 Head::Partial => return Ok(None),
                 Head::Message(size, packet_id) => {
-                    if let Some(packet_id) = packet_id {
+                    if self.persistent.is_some() {
+                        let topic = topic_of(&self.rx);
+                        self.undelivered.push_back(Event::Oversized {
+                            topic,
+                            size,
+                            packet_id,
+                        });
+                    } else if let Some(packet_id) = packet_id {
                         self.codec.puback(packet_id, &mut self.tx)?;
                     }
                     self.oversize.begin(size);
@@ -957,92 +1017,6 @@ impl Session {
 }
 
 const WAITING_FOR_CONNACK: &str = "waiting for CONNACK";
-
-/// When the broker last sent something, and when this session last did.
-struct ProgressClock {
-    progress_timeout: Duration,
-    ping_timeout: Duration,
-    /// `None` if the broker wants no keep-alive.
-    keep_alive: Option<Duration>,
-    heard: Instant,
-    spoke: Instant,
-    /// The last PINGREQ since `heard`.
-    probed: Option<Instant>,
-}
-
-enum Progress {
-    Fine,
-    Probe,
-    Stalled(Duration),
-}
-
-impl ProgressClock {
-    fn new(options: &Options) -> Self {
-        let now = Instant::now();
-        Self {
-            progress_timeout: options.effective_progress_timeout(),
-            ping_timeout: options.ping_timeout.unwrap_or(Duration::MAX),
-            keep_alive: Some(Duration::from_secs(u64::from(options.keep_alive_secs()))),
-            heard: now,
-            spoke: now,
-            probed: None,
-        }
-    }
-
-    fn heard(&mut self) {
-        self.heard = Instant::now();
-        self.probed = None;
-    }
-
-    fn spoke(&mut self) {
-        self.spoke = Instant::now();
-    }
-
-    /// Half the progress timeout to wait, half for the answer.
-    fn patience(&self) -> Duration {
-        self.progress_timeout / 2
-    }
-
-    /// `blocked`: the session does not read, so it cannot tell whether the broker is silent.
-    fn check(&mut self, blocked: bool) -> Progress {
-        let now = Instant::now();
-        if !blocked {
-            match self.probed {
-                Some(probed) if now >= probed + self.patience().min(self.ping_timeout) => {
-                    return Progress::Stalled(now - self.heard);
-                }
-                None if now >= self.heard + self.patience() => {
-                    self.probed = Some(now);
-                    return Progress::Probe;
-                }
-                _ => {}
-            }
-        }
-        if self.keep_alive_due().is_some_and(|due| now >= due) {
-            self.spoke = now;
-            return Progress::Probe;
-        }
-        Progress::Fine
-    }
-
-    /// Never later than the next thing due; may be earlier, since hearing from the broker moves
-    /// it and does not touch the timer.
-    fn next_check(&self, blocked: bool) -> Instant {
-        let progress = match self.probed {
-            Some(probed) => probed + self.patience().min(self.ping_timeout),
-            None if blocked => Instant::now() + self.patience(),
-            None => self.heard + self.patience(),
-        };
-        self.keep_alive_due()
-            .map_or(progress, |due| due.min(progress))
-    }
-
-    /// Early enough for a late timer and a slow network: the broker waits for 1.5 times the keep-alive.
-    fn keep_alive_due(&self) -> Option<Instant> {
-        self.keep_alive
-            .map(|keep_alive| self.spoke + keep_alive / 2)
-    }
-}
 
 /// Writes and flushes all of `tx`. May be dropped at any point and called again.
 async fn write_out(

@@ -94,6 +94,12 @@ impl Subscriptions {
         self.publish();
     }
 
+    /// Unsubscribes from filters that an earlier connection of the session has subscribed to.
+    pub(crate) fn remove_inherited(&self, filters: Vec<String>) {
+        self.filters().removed.extend(filters);
+        self.publish();
+    }
+
     /// Whether the broker has answered every change.
     pub(crate) fn is_settled(&self) -> bool {
         self.settled.load(Ordering::Acquire) == self.version.load(Ordering::Acquire)

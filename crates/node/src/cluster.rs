@@ -57,6 +57,14 @@ impl From<Client> for Cluster {
 }
 
 impl Cluster {
+    /// Returns the MQTT client for the program's own messages.
+    pub fn messaging(&self) -> crate::messaging::Messaging {
+        match self {
+            Cluster::Node(node) => node.messaging(),
+            Cluster::Client(client) => client.messaging(),
+        }
+    }
+
     /// Returns a handle to the key-value store.
     pub fn kv(&self) -> Kv {
         match self {

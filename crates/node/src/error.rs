@@ -252,6 +252,9 @@ pub enum Error {
         /// What went wrong.
         fault: Fault,
     },
+    /// Publishing, subscribing or consuming failed.
+    #[error(transparent)]
+    Messaging(#[from] crate::messaging::MessagingError),
 }
 
 /// The system's error; for a read, with a remedy.
@@ -332,6 +335,13 @@ impl From<std::convert::Infallible> for Error {
     }
 }
 
+/// Lets a handler of [`RaftNode::consume`](crate::RaftNode::consume) return an [`std::io::Result`].
+impl From<Error> for std::io::Error {
+    fn from(error: Error) -> std::io::Error {
+        std::io::Error::other(error)
+    }
+}
+
 impl Error {
     /// Returns the category of this error.
     pub fn kind(&self) -> ErrorKind {
@@ -381,6 +391,7 @@ impl Error {
                 ErrorKind::Stopped
             }
             Error::Unexpected => ErrorKind::Unexpected,
+            Error::Messaging(error) => error.kind(),
             Error::StateMachine { fault, .. } => match fault {
                 Fault::InvalidCommand(_) => ErrorKind::Invalid,
                 Fault::CommandTooLarge(_) => ErrorKind::TooLarge,

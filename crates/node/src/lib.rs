@@ -36,6 +36,7 @@
 //! |---|---|
 //! | run work on the leader only | [`RaftNode::lead`] |
 //! | connect with TLS, a password or a cluster key | [`Mqtt`], [`NodeBuilder`], [`config`] |
+//! | publish, subscribe, or handle messages without losing any in a failover | [`messaging`] |
 //! | see which nodes are online | [`presence`] |
 //! | store and watch keys | [`kv`] |
 //! | replicate your own data type | [`state_machine`] |
@@ -65,6 +66,7 @@ pub mod coordination;
 pub mod doctor;
 pub mod error;
 pub mod kv;
+pub mod messaging;
 pub mod presence;
 pub mod service;
 pub mod state_machine;
@@ -123,6 +125,11 @@ pub fn generate_cluster_key() -> Result<ClusterKey> {
 #[cfg(all(doctest, feature = "testing"))]
 #[doc = include_str!("../../../docs/library.md")]
 struct LibraryPage;
+
+/// Runs the code blocks of the messaging guide as doctests.
+#[cfg(all(doctest, feature = "testing"))]
+#[doc = include_str!("../../../docs/messaging.md")]
+struct MessagingPage;
 
 /// Runs the Rust example of the migration guide as a doctest.
 #[cfg(doctest)]

@@ -13,6 +13,7 @@ use crate::common::SOON;
 const NAMES: &[&str] = &[
     "blocking",
     "election",
+    "forwarder",
     "lock",
     "presence",
     "state_machine",
@@ -75,13 +76,33 @@ fn the_next_best_polls_after_a_kill(example: &'static str) {
 }
 
 #[test]
+fn forwarder() {
+    let mut copies = Copies::of("forwarder");
+    let mut client = testkit::PlainClient::connect(&copies.broker.url());
+    client.subscribe("out/+");
+    copies.start(&["gw-1"]);
+    assert!(wait_for(SOON, || {
+        client.publish("in", "probe");
+        !client.messages().is_empty()
+    }));
+    copies.kill(0);
+    client.retain("in", "while no node runs");
+    copies.start(&["gw-2"]);
+    let mut forwarded = std::iter::from_fn(|| client.receive(2 * SOON));
+    assert!(forwarded.any(|it| it.topic == "out/gw-2" && it.payload == "while no node runs"));
+}
+
+#[test]
 fn presence() {
     let mut copies = Copies::of("presence");
     copies.start(&["gw-1", "north"]);
     copies.start(&["gw-2", "south"]);
     copies.line("gw-2 arrived at site south");
     copies.line("gw-1 arrived at site north");
-    copies.line("gw-2 is now Follower");
+    // Either may have created the cluster.
+    copies.wait("a change of role", |lines| {
+        lines.iter().any(|line| line.ends_with(" is now Follower"))
+    });
     copies.kill(1);
     copies.line("gw-2 departed");
 }

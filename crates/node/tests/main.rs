@@ -17,6 +17,7 @@ mod interface;
 mod leadership;
 mod legacy;
 mod long_names;
+mod messaging;
 mod packets;
 mod reads;
 mod released;

@@ -45,9 +45,14 @@ impl Nats {
     ///
     /// With the server's log, if it does not come up.
     pub fn start() -> Self {
+        Self::start_with("")
+    }
+
+    /// Like [`Nats::start`], with further lines in the configuration's block `mqtt`.
+    pub fn start_with(settings: &str) -> Self {
         let mut last_log = String::new();
         for _ in 0..START_ATTEMPTS {
-            let mut nats = Self::configure();
+            let mut nats = Self::configure(settings);
             if nats.try_start() {
                 return nats;
             }
@@ -56,13 +61,13 @@ impl Nats {
         panic!("nats-server did not start; its log:\n{last_log}");
     }
 
-    fn configure() -> Self {
+    fn configure(settings: &str) -> Self {
         let dir = temp_dir();
         let port = free_port();
         // JetStream demands a name. The port for NATS's own clients is any (-1): none connects.
         let configuration = format!(
             "server_name: test\nlisten: 127.0.0.1:-1\njetstream {{ store_dir: \"{}\" }}\n\
-             mqtt {{ listen: \"127.0.0.1:{port}\" }}\n",
+             mqtt {{ listen: \"127.0.0.1:{port}\"\n{settings} }}\n",
             dir.path().join("jetstream").display()
         );
         fs::write(dir.path().join("nats.conf"), configuration).expect("write nats.conf");
@@ -96,6 +101,13 @@ impl Nats {
     /// What the server has logged since its last start.
     pub fn log(&self) -> String {
         fs::read_to_string(self.dir.path().join("nats.log")).unwrap_or_else(|why| why.to_string())
+    }
+
+    /// Shuts the broker down in good order.
+    pub fn terminate(&mut self) {
+        if let Some(server) = self.server.take() {
+            server.end_with(rustix::process::Signal::INT);
+        }
     }
 
     /// SIGKILL.

@@ -164,6 +164,13 @@ impl RabbitMq {
         fs::read_to_string(self.log_path()).unwrap_or_else(|why| why.to_string())
     }
 
+    /// Shuts the broker down in good order.
+    pub fn terminate(&mut self) {
+        if let Some(server) = self.broker.take() {
+            server.end_with(rustix::process::Signal::TERM);
+        }
+    }
+
     /// SIGKILL.
     pub fn kill(&mut self) {
         self.broker = None;

@@ -48,6 +48,16 @@ impl Server {
         Self { child }
     }
 
+    /// Sends the signal to the server alone, and waits until it has ended.
+    pub(crate) fn end_with(mut self, signal: Signal) {
+        rustix::process::kill_process(Pid::from_child(&self.child), signal)
+            .expect("a running server");
+        assert!(
+            crate::wait_for(2 * crate::PATIENCE, || self.has_ended()),
+            "the server did not end"
+        );
+    }
+
     pub(crate) fn has_ended(&mut self) -> bool {
         matches!(self.child.try_wait(), Ok(Some(_)))
     }

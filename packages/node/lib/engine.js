@@ -9,7 +9,7 @@ const { onSignals } = require('./signals.js');
 const BEAT = 1_000;
 
 /** Requests that may wait for ever. */
-const ENDLESS = new Set(['lead', 'campaign', 'lost', 'changes', 'message']);
+const ENDLESS = new Set(['lead', 'campaign', 'lost', 'changes', 'message', 'receive']);
 
 let engine;
 

@@ -228,6 +228,39 @@ export interface Watch extends AsyncIterableIterator<Change> {
   [Symbol.asyncDispose](): Promise<void>;
 }
 
+/** A message from the broker. */
+export interface Message {
+  topic: string;
+  payload: Buffer;
+  qos: 0 | 1;
+  /** Whether the broker had retained it from before the subscription. */
+  retained: boolean;
+  /** Whether this or another node may already have handled it. */
+  redelivered: boolean;
+}
+
+export interface PublishOptions extends Cancel {
+  /** 1 by default. */
+  qos?: 0 | 1;
+  retain?: boolean;
+}
+
+/** The messages that match one filter. Leaving a `for await` loop unsubscribes. */
+export interface Subscription extends AsyncIterableIterator<Message> {
+  unsubscribe(): Promise<void>;
+  [Symbol.asyncDispose](): Promise<void>;
+}
+
+/** The second argument of a consumer's handler. It works until the handler ends. */
+export interface Output {
+  /** Queues a message. The one that is being handled is acknowledged only when the broker has accepted this one. */
+  publish(topic: string, payload: Data, options?: PublishOptions): Promise<void>;
+  /** The leader's fencing token. */
+  readonly token: number;
+  /** Aborted if the node loses the lead. The next leader then gets the same message. */
+  readonly signal: AbortSignal;
+}
+
 /** Something that is held and can be lost. */
 export interface Claim {
   /** The fencing token: it only ever grows from holder to holder. */
@@ -324,6 +357,10 @@ declare class State<Events extends Record<keyof Events, unknown[]>> extends Even
   members(options?: Cancel): Promise<{ leader: string; members: Member[] }>;
   /** Any JSON request of docs/mqtt-api.md but `watch`, as in `{ op: 'leases' }`. An answer with `error` rejects. */
   request(request: { op: string; [field: string]: unknown }, options?: Cancel): Promise<Record<string, unknown>>;
+  /** Publishes an MQTT message, and with QoS 1 waits for the broker's acknowledgement, also through an outage. */
+  publish(topic: string, payload: Data, options?: PublishOptions): Promise<void>;
+  /** Subscribes to a topic filter. It misses what is published while the connection is down. */
+  subscribe(filter: string, options?: Omit<PublishOptions, 'retain'>): Promise<Subscription>;
   /** Hands the lead to a voter, or to the best one; returns the new leader. */
   transfer(to?: string, options?: Cancel): Promise<string>;
 }
@@ -401,6 +438,18 @@ export class RaftNode extends State<NodeEvents> {
    * `whileLeader` is called again and a back-off has passed.
    */
   whileLeader<T>(work: (signal: AbortSignal, token: number) => T | Promise<T>, options?: Cancel): Promise<T>;
+  /**
+   * Calls `handler` for each message, on the leader only, at least once and in order. It resolves when the node stops.
+   * If the handler throws, this rejects, and the next leader gets the same message.
+   */
+  consume(
+    name: string,
+    filters: string | string[],
+    handler: (message: Message, out: Output) => unknown,
+    options?: Cancel,
+  ): Promise<void>;
+  /** Deletes a consumer's session from the broker, with all messages that it has not handled. */
+  removeConsumer(name: string, options?: Cancel): Promise<void>;
   /** Leaves the lead to any other node for `time` milliseconds, 60,000 by default. A later call replaces the time. */
   stepDown(time?: number): Promise<void>;
   /** Continues without the nodes that this one waits for, which must be off. Writes that only they have are lost. */

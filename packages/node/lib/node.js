@@ -10,6 +10,7 @@ const {
 } = require('./arguments.js');
 const { ask, begin, end, keepAlive, native, tell } = require('./engine.js');
 const { RaftError, wrong } = require('./errors.js');
+const { consume } = require('./messaging.js');
 const { MQTTClient } = require('./mqtt-client.js');
 const { Claim, State, asyncDispose, whileHeld } = require('./state.js');
 
@@ -211,6 +212,18 @@ class RaftNode extends State {
       if (!given.signal?.aborted) await this._ask({ op: 'reportFailure' }).catch(() => {});
       throw error;
     }
+  }
+
+  /** Calls `handler(message, out)` for each message while this node leads. If it throws, another node takes over. */
+  async consume(name, filters, handler, options) {
+    checkWork(handler);
+    const { handle } = await this._ask({ op: 'consume', name, filters: [filters].flat() }, options);
+    await consume(handle, handler, options?.signal);
+  }
+
+  /** Deletes a consumer's session from the broker, with all messages that it has not handled. */
+  async removeConsumer(name, options) {
+    await this._ask({ op: 'removeConsumer', name }, options);
   }
 
   /** Leaves the lead to the other nodes for `time` milliseconds. */

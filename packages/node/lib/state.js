@@ -5,6 +5,7 @@ const { setTimeout: sleep } = require('node:timers/promises');
 const { checkEncoding, checkNoList, checkWork, jsonOf, kindOf, known } = require('./arguments.js');
 const { ask, claims, native, tell } = require('./engine.js');
 const { RaftError, wrong } = require('./errors.js');
+const { Subscription } = require('./messaging.js');
 const { checkBeforeTimers, checkedOnRead } = require('./waking.js');
 
 /** How far apart claims may be lost that one outage ends, in milliseconds. */
@@ -227,6 +228,15 @@ class State extends EventEmitter {
   _log({ line, level, warning }) {
     if (warning && this._printsWarnings && !this._hasLogger()) console.error('node-raft-over-mqtt: %s', warning);
     tell(() => this.emit('log', line, level));
+  }
+
+  async publish(topic, payload, options) {
+    await this._ask({ op: 'publish', topic, payload }, options, ['qos', 'retain']);
+  }
+
+  async subscribe(filter, options) {
+    const { handle } = await this._ask({ op: 'subscribe', filter }, options, ['qos']);
+    return new Subscription(handle, options?.signal);
   }
 
   async put(key, value, options) {

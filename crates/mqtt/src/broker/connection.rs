@@ -141,7 +141,7 @@ impl Session {
                 passed_on.remove(&packet_id);
                 hub.tell(number, Control::PubComp(packet_id));
             }
-            Received::PubAck => hub.acknowledged(number),
+            Received::PubAck(packet_id) => hub.acknowledged(number, packet_id),
             Received::Subscribe { packet_id, filters } => hub.subscribe(number, packet_id, filters),
             Received::Unsubscribe { packet_id, filters } => {
                 hub.unsubscribe(number, packet_id, &filters);

@@ -1,13 +1,14 @@
 //! What the clients of a broker share: names, subscriptions, retained messages.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
 
 use bytes::BytesMut;
 use rumqttc_v5::mqttbytes::{QoS, matches, valid_filter};
 use tokio::sync::Notify;
 
-use super::outbox::Outbox;
+use super::outbox::{Backlog, Outbox};
 use super::packets::{Connect, Control, Message, Retained, Stored, Wish};
 use super::subscribers::{ClientNumber, Subscribers};
 use crate::codec::Protocol;
@@ -29,11 +30,14 @@ struct State {
 struct Client {
     name: String,
     will: Option<Message>,
-    filters: HashSet<String>,
+    filters: HashMap<String, Wish>,
     outbox: Outbox,
     /// Notified when there is something in the outbox, or the client has to go.
     news: Arc<Notify>,
     leaves: bool,
+    /// How long the session outlives its connection.
+    expiry_secs: u32,
+    disconnected_at: Option<Instant>,
 }
 
 /// What to write to a client.
@@ -65,21 +69,29 @@ impl Hub {
             true => assigned.clone(),
             false => connect.client_id,
         };
-        if let Some(before) = state.names.insert(name.clone(), number) {
-            state.take_over(before);
-        }
+        let before = state.names.insert(name.clone(), number);
+        let session = before.and_then(|before| state.take_over(before));
+        let session = session.filter(|_| !connect.clean_start);
         let mut outbox = Outbox::new(protocol, connect.receive_maximum, connect.max_packet);
         outbox.tell(Control::Connected {
             assigned: is_assigned.then_some(assigned.as_str()),
+            session_present: session.is_some(),
         });
+        let (filters, backlog) = session.unwrap_or_default();
+        for (filter, wish) in &filters {
+            state.subscribers.add(number, filter, *wish);
+        }
+        outbox.resume(backlog);
         news.notify_one();
         let client = Client {
             name,
             will: connect.will,
-            filters: HashSet::new(),
+            filters,
             outbox,
             news,
             leaves: false,
+            expiry_secs: connect.expiry_secs,
+            disconnected_at: None,
         };
         state.clients.insert(number, client);
         number
@@ -88,7 +100,14 @@ impl Hub {
     /// The client's connection is gone. Its will is published unless it said goodbye.
     pub(super) fn leave(&self, number: ClientNumber) {
         let mut state = self.state();
-        let will = state.forget(number);
+        let will = match state.clients.get_mut(&number) {
+            Some(client) if client.expiry_secs > 0 && !client.leaves => {
+                client.disconnected_at = Some(Instant::now());
+                client.outbox.suspend();
+                client.will.take()
+            }
+            _ => state.forget(number),
+        };
         if let Some(will) = will {
             state.publish(number, will);
         }
@@ -115,8 +134,9 @@ impl Hub {
         self.state().with(number, |outbox| outbox.tell(control));
     }
 
-    pub(super) fn acknowledged(&self, number: ClientNumber) {
-        self.state().with(number, Outbox::acknowledged);
+    pub(super) fn acknowledged(&self, number: ClientNumber, packet_id: u16) {
+        self.state()
+            .with(number, |outbox| outbox.acknowledged(packet_id));
     }
 
     /// Ignores a session that was taken over: nothing may follow its will.
@@ -152,7 +172,7 @@ impl Hub {
                 retained.extend(state.retained_for(&filter, qos));
             }
             if let Some(client) = state.clients.get_mut(&number) {
-                client.filters.insert(filter);
+                client.filters.insert(filter, Wish { qos, ..wish });
             }
         }
         state.with(number, |outbox| {
@@ -215,26 +235,31 @@ impl State {
         matching.filter_map(Stored::unexpired).map(at).collect()
     }
 
-    /// Ends a session whose name another connection has now.
-    fn take_over(&mut self, number: ClientNumber) {
+    /// Ends the connection whose client id another one has taken. Returns its session if that can be resumed.
+    fn take_over(&mut self, number: ClientNumber) -> Option<(HashMap<String, Wish>, Backlog)> {
         self.with(number, |outbox| outbox.tell(Control::TakenOver));
-        let Some(client) = self.clients.get_mut(&number) else {
-            return;
-        };
+        let client = self.clients.get_mut(&number)?;
         client.leaves = true;
         let (will, filters) = (client.will.take(), std::mem::take(&mut client.filters));
-        for filter in filters {
-            self.subscribers.remove(number, &filter);
+        let backlog = client.outbox.take_backlog();
+        let away_secs = client.disconnected_at.map(|at| at.elapsed().as_secs());
+        let is_kept = away_secs.unwrap_or(0) < u64::from(client.expiry_secs);
+        if away_secs.is_some() {
+            self.clients.remove(&number);
+        }
+        for filter in filters.keys() {
+            self.subscribers.remove(number, filter);
         }
         if let Some(will) = will {
             self.publish(number, will);
         }
+        is_kept.then_some((filters, backlog))
     }
 
     /// The will that is to be published.
     fn forget(&mut self, number: ClientNumber) -> Option<Message> {
         let client = self.clients.remove(&number)?;
-        for filter in &client.filters {
+        for filter in client.filters.keys() {
             self.subscribers.remove(number, filter);
         }
         if self.names.get(&client.name) == Some(&number) {

@@ -1,7 +1,8 @@
 //! An MQTT broker inside this process, for demos and tests.
 //!
-//! The broker listens only on loopback, accepts any client, and keeps everything in memory. A session ends with its
-//! connection, and messages for a client that does not read are dropped at a limit. Do not use it in production.
+//! The broker listens only on loopback, accepts any client, and keeps everything in memory. It keeps persistent
+//! sessions until it stops, and messages for a client that does not read are dropped at 64 MiB. Do not use it in
+//! production.
 //!
 //! ```no_run
 //! # use mqtt::broker::{BrokerError, EmbeddedBroker};

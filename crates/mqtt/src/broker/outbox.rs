@@ -16,11 +16,19 @@ pub(super) struct Outbox {
     max_packet: Option<u32>,
     /// Packets, ready to be written.
     bytes: BytesMut,
-    /// Messages at QoS 1 that wait for acknowledgements of earlier ones, and their payloads' size.
-    waiting: VecDeque<Stored>,
-    waiting_bytes: usize,
-    unacknowledged: u16,
+    /// Zero while a persistent session has no connection.
     receive_maximum: u16,
+    backlog: Backlog,
+}
+
+/// The QoS 1 messages of a session, which pass from one connection to the next.
+#[derive(Default)]
+pub(super) struct Backlog {
+    /// Messages that were sent, with their packet ids.
+    unacknowledged: VecDeque<(u16, Message)>,
+    waiting: VecDeque<Stored>,
+    /// The size of the messages in both queues.
+    bytes: usize,
     last_id: u16,
 }
 
@@ -30,11 +38,8 @@ impl Outbox {
             protocol,
             max_packet,
             bytes: BytesMut::new(),
-            waiting: VecDeque::new(),
-            waiting_bytes: 0,
-            unacknowledged: 0,
             receive_maximum,
-            last_id: 0,
+            backlog: Backlog::default(),
         }
     }
 
@@ -46,40 +51,68 @@ impl Outbox {
         packets::write(self.protocol, control, &mut self.bytes);
     }
 
-    /// The message is to be at the quality that the client hears it with.
+    /// Queues a message with the QoS at which the client is to receive it.
     pub(super) fn push(&mut self, message: Message) {
-        if self.bytes.len() + self.waiting_bytes > MAX_BYTES {
+        if self.bytes.len().max(self.backlog.bytes) > MAX_BYTES {
             return;
         }
-        if message.qos == QoS::AtMostOnce {
-            packets::write_message(self.protocol, &message, 0, self.max_packet, &mut self.bytes);
-        } else if self.unacknowledged < self.receive_maximum && self.waiting.is_empty() {
-            self.write(&message);
-        } else {
-            self.waiting_bytes += message.payload.len();
-            self.waiting.push_back(Stored::new(message));
+        if message.qos != QoS::AtMostOnce {
+            self.backlog.bytes += size(&message);
+            self.backlog.waiting.push_back(Stored::new(message));
+            self.send_waiting();
+        } else if self.receive_maximum > 0 {
+            self.write(&message, 0, false);
         }
     }
 
-    /// The client has acknowledged a message: others may follow.
-    pub(super) fn acknowledged(&mut self) {
-        self.unacknowledged = self.unacknowledged.saturating_sub(1);
-        while self.unacknowledged < self.receive_maximum
-            && let Some(stored) = self.waiting.pop_front()
+    pub(super) fn acknowledged(&mut self, packet_id: u16) {
+        let sent = &mut self.backlog.unacknowledged;
+        let position = sent.iter().position(|(id, _)| *id == packet_id);
+        if let Some((_, message)) = position.and_then(|at| sent.remove(at)) {
+            self.backlog.bytes -= size(&message);
+            self.send_waiting();
+        }
+    }
+
+    /// Holds messages back, because the connection has ended.
+    pub(super) fn suspend(&mut self) {
+        (self.receive_maximum, self.bytes) = (0, BytesMut::new());
+    }
+
+    pub(super) fn take_backlog(&mut self) -> Backlog {
+        std::mem::take(&mut self.backlog)
+    }
+
+    /// Continues a session, and repeats what was not acknowledged in it.
+    pub(super) fn resume(&mut self, backlog: Backlog) {
+        for (packet_id, message) in &backlog.unacknowledged {
+            self.write(message, *packet_id, true);
+        }
+        self.backlog = backlog;
+        self.send_waiting();
+    }
+
+    fn send_waiting(&mut self) {
+        while self.backlog.unacknowledged.len() < usize::from(self.receive_maximum)
+            && let Some(stored) = self.backlog.waiting.pop_front()
         {
-            self.waiting_bytes -= stored.message.payload.len();
-            if let Some(message) = stored.unexpired() {
-                self.write(&message);
+            let id = self.backlog.last_id.checked_add(1).unwrap_or(1);
+            match stored.unexpired() {
+                Some(message) if self.write(&message, id, false) => {
+                    self.backlog.last_id = id;
+                    self.backlog.unacknowledged.push_back((id, message));
+                }
+                _ => self.backlog.bytes -= size(&stored.message),
             }
         }
     }
 
-    fn write(&mut self, message: &Message) {
-        let id = self.last_id.checked_add(1).unwrap_or(1);
+    fn write(&mut self, message: &Message, packet_id: u16, dup: bool) -> bool {
         let (protocol, max) = (self.protocol, self.max_packet);
-        if packets::write_message(protocol, message, id, max, &mut self.bytes) {
-            self.last_id = id;
-            self.unacknowledged += 1;
-        }
+        packets::write_message(protocol, message, (packet_id, dup), max, &mut self.bytes)
     }
+}
+
+fn size(message: &Message) -> usize {
+    message.topic.len() + message.payload.len()
 }

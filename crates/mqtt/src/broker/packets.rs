@@ -69,6 +69,9 @@ pub(super) enum Retained {
 
 pub(super) struct Connect {
     pub(super) client_id: String,
+    pub(super) clean_start: bool,
+    /// How long the session outlives this connection.
+    pub(super) expiry_secs: u32,
     pub(super) keep_alive_secs: u16,
     pub(super) will: Option<Message>,
     /// How many messages at QoS 1 may be unacknowledged.
@@ -84,7 +87,7 @@ pub(super) enum Received {
         packet_id: u16,
     },
     /// A message at QoS 1 has arrived.
-    PubAck,
+    PubAck(u16),
     PubRel(u16),
     Subscribe {
         packet_id: u16,
@@ -105,6 +108,7 @@ pub(super) enum Control<'a> {
     /// `Some`: the name that a client without one was given.
     Connected {
         assigned: Option<&'a str>,
+        session_present: bool,
     },
     PubAck(u16),
     PubRec(u16),
@@ -178,6 +182,8 @@ fn received_v5(packet: v5::Packet) -> Result<Received, Malformed> {
             Received::Connect(Connect {
                 client_id: connect.client_id,
                 keep_alive_secs: connect.keep_alive,
+                clean_start: connect.clean_start,
+                expiry_secs: asked.session_expiry_interval.unwrap_or(0),
                 will: will.map(will_v5).transpose()?,
                 receive_maximum: asked.receive_maximum.unwrap_or(u16::MAX).max(1),
                 max_packet: asked.max_packet_size,
@@ -200,7 +206,7 @@ fn received_v5(packet: v5::Packet) -> Result<Received, Malformed> {
                 },
             }
         }
-        v5::Packet::PubAck(_) => Received::PubAck,
+        v5::Packet::PubAck(ack) => Received::PubAck(ack.pkid),
         v5::Packet::PubRel(release) => Received::PubRel(release.pkid),
         v5::Packet::Subscribe(subscribe) => Received::Subscribe {
             packet_id: subscribe.pkid,
@@ -269,6 +275,8 @@ fn received_v311(packet: v311::Packet) -> Result<Received, Malformed> {
                 .last_will
                 .map(|will| message(will.topic.as_bytes(), will.message, will.qos, will.retain))
                 .transpose()?,
+            clean_start: connect.clean_session,
+            expiry_secs: if connect.clean_session { 0 } else { u32::MAX },
             receive_maximum: u16::MAX,
             max_packet: None,
         }),
@@ -276,7 +284,7 @@ fn received_v311(packet: v311::Packet) -> Result<Received, Malformed> {
             packet_id: said.pkid,
             message: message(&said.topic, said.payload, said.qos, said.retain)?,
         },
-        v311::Packet::PubAck(_) => Received::PubAck,
+        v311::Packet::PubAck(ack) => Received::PubAck(ack.pkid),
         v311::Packet::PubRel(release) => Received::PubRel(release.pkid),
         v311::Packet::Subscribe(subscribe) => Received::Subscribe {
             packet_id: subscribe.pkid,
@@ -313,12 +321,12 @@ fn topic(bytes: &[u8]) -> Result<String, Malformed> {
 pub(super) fn write_message(
     protocol: Protocol,
     message: &Message,
-    packet_id: u16,
+    (packet_id, dup): (u16, bool),
     max_packet: Option<u32>,
     out: &mut BytesMut,
 ) -> bool {
     let publish = v5::Publish {
-        dup: false,
+        dup,
         qos: message.qos,
         retain: message.retain,
         topic: Bytes::copy_from_slice(message.topic.as_bytes()),
@@ -339,11 +347,14 @@ pub(super) fn write(protocol: Protocol, control: Control<'_>, out: &mut BytesMut
 
 fn told_v5(control: Control<'_>) -> v5::Packet {
     match control {
-        Control::Connected { assigned } => v5::Packet::ConnAck(v5::ConnAck {
-            session_present: false,
+        Control::Connected {
+            assigned,
+            session_present,
+        } => v5::Packet::ConnAck(v5::ConnAck {
+            session_present,
             code: v5::ConnectReturnCode::Success,
             properties: Some(v5::ConnAckProperties {
-                session_expiry_interval: Some(0),
+                session_expiry_interval: None,
                 receive_max: None,
                 max_qos: None,
                 retain_available: None,
@@ -391,9 +402,11 @@ fn told_v5(control: Control<'_>) -> v5::Packet {
 /// `None`: a broker of that version says nothing, it hangs up.
 fn told_v311(control: Control<'_>) -> Option<v311::Packet> {
     Some(match control {
-        Control::Connected { .. } => {
+        Control::Connected {
+            session_present, ..
+        } => {
             let code = v311::ConnectReturnCode::Success;
-            v311::Packet::ConnAck(v311::ConnAck::new(code, false))
+            v311::Packet::ConnAck(v311::ConnAck::new(code, session_present))
         }
         Control::PubAck(id) => v311::Packet::PubAck(v311::PubAck::new(id)),
         Control::PubRec(id) => v311::Packet::PubRec(v311::PubRec::new(id)),

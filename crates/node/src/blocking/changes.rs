@@ -31,7 +31,7 @@ impl PresenceChanges {
         &mut self,
         timeout: Duration,
     ) -> std::result::Result<PresenceChange, RecvTimeoutError> {
-        received(self.driver.block_for(timeout, self.changes.next()))
+        received(self.driver.runtime.block_for(timeout, self.changes.next()))
     }
 }
 
@@ -39,7 +39,7 @@ impl Iterator for PresenceChanges {
     type Item = PresenceChange;
 
     fn next(&mut self) -> Option<PresenceChange> {
-        self.driver.block_on(self.changes.next())
+        self.driver.runtime.block_on(self.changes.next())
     }
 }
 
@@ -63,6 +63,7 @@ impl Watch {
     ) -> std::result::Result<Result<KeyEvent>, RecvTimeoutError> {
         received(
             self.driver
+                .runtime
                 .block_for(timeout, StreamExt::next(&mut self.watch)),
         )
     }
@@ -72,11 +73,13 @@ impl Iterator for Watch {
     type Item = Result<KeyEvent>;
 
     fn next(&mut self) -> Option<Result<KeyEvent>> {
-        self.driver.block_on(StreamExt::next(&mut self.watch))
+        self.driver
+            .runtime
+            .block_on(StreamExt::next(&mut self.watch))
     }
 }
 
-fn received<T>(item: Option<Option<T>>) -> std::result::Result<T, RecvTimeoutError> {
+pub(super) fn received<T>(item: Option<Option<T>>) -> std::result::Result<T, RecvTimeoutError> {
     let item = item.ok_or(RecvTimeoutError::Timeout)?;
     item.ok_or(RecvTimeoutError::Disconnected)
 }

@@ -18,22 +18,33 @@ use crate::handle::node::RaftNode;
 #[derive(Debug)]
 pub(super) struct Driver {
     pub(super) node: RaftNode,
-    runtime: Background,
+    pub(super) runtime: Arc<Runtime>,
 }
 
 impl Driver {
     pub(super) fn start(builder: NodeBuilder) -> Result<Driver> {
-        let runtime = Background::start("raft-over-mqtt".to_owned()).map_err(Error::Thread)?;
-        let node = block_on(runtime.handle(), builder.start())?;
+        let runtime = Runtime::start()?;
+        let node = runtime.block_on(builder.start())?;
         Ok(Driver { node, runtime })
+    }
+}
+
+/// A thread that runs tasks and timers for blocking calls.
+#[derive(Debug)]
+pub(super) struct Runtime(Background);
+
+impl Runtime {
+    pub(super) fn start() -> Result<Arc<Runtime>> {
+        let thread = Background::start("raft-over-mqtt".to_owned()).map_err(Error::Thread)?;
+        Ok(Arc::new(Runtime(thread)))
     }
 
     pub(super) fn block_on<F: Future>(&self, future: F) -> F::Output {
         assert!(
-            !self.runtime.is_current_thread(),
+            !self.0.is_current_thread(),
             "a blocking call on the node's own thread would deadlock: do not make one in a log function"
         );
-        block_on(self.runtime.handle(), future)
+        block_on(self.0.handle(), future)
     }
 
     /// Returns `None` if the future is not ready within `timeout`.
@@ -44,9 +55,9 @@ impl Driver {
 
 impl Drop for Driver {
     fn drop(&mut self) {
-        if !self.runtime.is_current_thread() {
+        if !self.runtime.0.is_current_thread() {
             // An error means that the node has already stopped.
-            let _ = self.block_on(self.node.shutdown());
+            let _ = self.runtime.block_on(self.node.shutdown());
         }
     }
 }

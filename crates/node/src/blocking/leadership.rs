@@ -9,9 +9,9 @@ use raft::LeadershipToken;
 
 use crate::blocking::driver::Driver;
 use crate::error::Result;
-use crate::handle::lead::{Polling, is_err};
 use crate::handle::leadership;
 use crate::handle::shared::lock;
+use crate::handle::worker::{Polling, Worker};
 
 /// The right to act as the only leader, which [`RaftNode::lead`](super::RaftNode::lead) passes to its work.
 pub struct Leadership<'a> {
@@ -53,7 +53,7 @@ impl Leadership<'_> {
     pub fn sleep(&self, time: Duration) -> bool {
         if self.is_held() {
             *lock(&self.busy) = None;
-            let lost = self.driver.block_for(time, self.leadership.lost());
+            let lost = self.driver.runtime.block_for(time, self.leadership.lost());
             self.is_lost.fetch_or(lost.is_some(), Ordering::Relaxed);
         }
         self.is_held()
@@ -70,20 +70,17 @@ impl fmt::Debug for Leadership<'_> {
 
 pub(super) fn lead<T>(driver: &Driver, mut work: impl FnMut(&Leadership<'_>) -> T) -> Result<T> {
     let node = &driver.node;
-    driver.block_on(node.resume_after_pause());
+    let _worker = driver.runtime.block_on(Worker::begin(node));
     loop {
         let leadership = Leadership {
-            leadership: driver.block_on(node.leadership())?,
+            leadership: driver.runtime.block_on(node.leadership())?,
             busy: Mutex::new(Some(Polling::begin(node))),
             is_lost: AtomicBool::new(false),
             driver,
         };
         let done = work(&leadership);
         if leadership.is_held() {
-            if is_err(&done) {
-                node.report_failure();
-            }
-            return Ok(done);
+            return Ok(node.finish(done));
         }
     }
 }

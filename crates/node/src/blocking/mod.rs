@@ -1,4 +1,4 @@
-//! Leader election, presence and keys for programs without async.
+//! Leader election, presence, messaging and keys for programs without async.
 //!
 //! [`NodeBuilder::start_blocking`](crate::NodeBuilder::start_blocking) runs a node on a thread of its own, so your
 //! program needs no tokio runtime, and the node keeps working while your threads are busy.
@@ -23,8 +23,10 @@
 mod changes;
 mod driver;
 mod leadership;
+mod messaging;
 mod node;
 
 pub use self::changes::{PresenceChanges, Watch};
 pub use self::leadership::Leadership;
+pub use self::messaging::{Messaging, Output, Subscription};
 pub use self::node::RaftNode;

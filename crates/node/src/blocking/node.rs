@@ -23,7 +23,7 @@ use crate::handle::status::Status;
 /// and [`Kv`](crate::kv::Kv). Those that wait for the node panic in its log function.
 #[derive(Clone, Debug)]
 pub struct RaftNode {
-    driver: Arc<Driver>,
+    pub(super) driver: Arc<Driver>,
 }
 
 impl NodeBuilder {
@@ -181,7 +181,7 @@ impl RaftNode {
     /// # }
     /// ```
     pub fn block_on<F: Future>(&self, future: F) -> F::Output {
-        self.driver.block_on(future)
+        self.driver.runtime.block_on(future)
     }
 }
 

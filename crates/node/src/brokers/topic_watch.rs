@@ -73,10 +73,8 @@ impl TopicWatch {
         }
         let mqtt = mqtt.needing_broker()?;
         for options in &mqtt.brokers {
-            let has_user = options.credentials.is_some()
-                || options.broker.credentials().is_some()
-                || options.tls.certificate.is_some();
-            if has_user && mqtt::takes_username_as_client_id(options).await == Some(true) {
+            if options.has_login() && mqtt::takes_username_as_client_id(options).await == Some(true)
+            {
                 return Err(Error::Refused(format!(
                     "{} allows a user one session (use_username_as_clientid), and listening to a topic takes another",
                     options.broker

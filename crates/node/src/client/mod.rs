@@ -29,6 +29,8 @@ use crate::boxed::Boxed;
 use crate::brokers::connection::Mqtt;
 use crate::brokers::setup::checked;
 use crate::error::{Error, Result};
+use crate::log::Log;
+use crate::messaging::{Endpoint, Messaging};
 use crate::state::command::Ask;
 use crate::state::commit_time::CommitTime;
 use crate::state::kv::{Asks, FirstAnswer, Kv};
@@ -77,6 +79,7 @@ pub struct Client {
     first_answer: Option<FirstAnswer>,
     spare_ranges: Arc<Semaphore>,
     surveyor: Surveyor,
+    messaging: Messaging,
     /// How many clusters the node has left that it goes through.
     clusters_left: Arc<AtomicU64>,
 }
@@ -144,6 +147,7 @@ impl Client {
             mqtt.check_keys(&ring)?;
             let survey = Survey::new(prefix, cluster.clone(), ring.clone());
             let surveyor = Surveyor::new(mqtt.clone(), survey);
+            let messaging = Messaging::new(Endpoint::new(mqtt.clone(), Log::of_client(), None));
             let failover = mqtt.failover;
             let target = Target {
                 mqtt,
@@ -180,8 +184,14 @@ impl Client {
                 first_answer: timeout.is_overall().then(|| FirstAnswer::due(timeout)),
                 spare_ranges: Arc::new(Semaphore::new(SPARE_RANGES)),
                 surveyor,
+                messaging,
             })
         })
+    }
+
+    /// Returns an MQTT client for your own messages, with this client's broker settings. See [`messaging`](crate::messaging).
+    pub fn messaging(&self) -> Messaging {
+        self.messaging.clone()
     }
 
     /// Makes a [`Timeout::overall`] the deadline for all requests instead of only the first. This has no effect after
@@ -301,6 +311,7 @@ impl Client {
 
     /// Closes the connection for all clones, and waits until the broker has been told.
     pub async fn close(self) {
+        self.messaging.close().await;
         if self.order(Order::Close).is_ok() {
             self.orders.closed().await;
         }

@@ -1,13 +1,10 @@
 //! Running work on the leader, and giving up the lead when that work fails or hangs.
 
-use std::future::{Future, poll_fn};
 use std::hash::{BuildHasher, RandomState};
 use std::mem::discriminant;
-use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raft::Time;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
@@ -15,6 +12,7 @@ use crate::clock;
 use crate::error::{Error, Result};
 use crate::handle::leadership::Leadership;
 use crate::handle::node::RaftNode;
+use crate::handle::worker::Worker;
 use crate::state::command::Command;
 
 /// The pause before work that has failed starts again. It lets a hand-over begin, and keeps a retry loop from spinning.
@@ -66,12 +64,12 @@ impl RaftNode {
     {
         let node = self.clone();
         async move {
-            node.resume_after_pause().await;
+            let worker = Worker::begin(&node).await;
             loop {
                 let leadership = node.leadership().await?;
-                let working = node.supervise(&leadership, || work(&leadership));
+                let working = worker.call(&leadership, || work(&leadership));
                 if let Some(done) = working.await {
-                    return Ok(done);
+                    return Ok(node.finish(done));
                 }
             }
         }
@@ -87,12 +85,12 @@ impl RaftNode {
         F: FnMut(Arc<Leadership>) -> W,
         W: Future<Output = T>,
     {
-        self.resume_after_pause().await;
+        let worker = Worker::begin(self).await;
         loop {
             let leadership = Arc::new(self.leadership().await?);
-            let working = self.supervise(&leadership, || work(Arc::clone(&leadership)));
+            let working = worker.call(&leadership, || work(Arc::clone(&leadership)));
             if let Some(done) = working.await {
-                return Ok(done);
+                return Ok(self.finish(done));
             }
         }
     }
@@ -153,6 +151,7 @@ impl RaftNode {
     /// languages.
     #[doc(hidden)]
     pub async fn resume_after_pause(&self) {
+        self.shared().work().gives_way = false;
         let had_failed = self.shared().work().history.on_resumed();
         if had_failed {
             self.wake();
@@ -160,53 +159,12 @@ impl RaftNode {
         }
     }
 
-    /// Runs one attempt at the work. Returns `None` if the lead is lost first.
-    async fn supervise<F: Future>(
-        &self,
-        leadership: &Leadership,
-        start: impl FnOnce() -> F,
-    ) -> Option<F::Output> {
-        // The closure itself may block or panic, so it is called within the first poll.
-        let mut working = pin!(async { start().await });
-        let watched = poll_fn(|context| {
-            let _polling = Polling::begin(self);
-            working.as_mut().poll(context)
-        });
-        let done = tokio::select! {
-            biased;
-            () = leadership.lost() => return None,
-            done = watched => done,
-        };
+    /// Gives up the lead if the result of `lead` is an `Err`.
+    pub(crate) fn finish<T>(&self, done: T) -> T {
         if is_err(&done) {
             self.report_failure();
         }
-        Some(done)
-    }
-}
-
-/// One call to the work's `poll`, or one step of blocking work. Dropping it notices a panic.
-pub(crate) struct Polling<'a> {
-    node: &'a RaftNode,
-    begun: Time,
-}
-
-impl Polling<'_> {
-    pub(crate) fn begin(node: &RaftNode) -> Polling<'_> {
-        let begun = clock::now();
-        node.shared().work().poll_begins(begun);
-        Polling { node, begun }
-    }
-}
-
-impl Drop for Polling<'_> {
-    fn drop(&mut self) {
-        let shared = self.node.shared();
-        let has_stalled = shared.work().poll_ends(self.begun, clock::now());
-        if std::thread::panicking() {
-            self.node.report_failure();
-        } else if has_stalled {
-            self.node.wake();
-        }
+        done
     }
 }
 
@@ -215,7 +173,7 @@ impl Drop for Polling<'_> {
 /// The work may return any type, and a trait bound that picks out `Result` would break existing callers. So this compares
 /// the type's name and the variant instead. If a compiler ever names types differently, an `Err` counts as a normal end
 /// and the test below fails.
-pub(crate) fn is_err<T>(value: &T) -> bool {
+fn is_err<T>(value: &T) -> bool {
     let path = |name: &'static str| name.split_once('<').map(|(path, _)| path);
     let is_result = path(std::any::type_name::<T>()) == path(std::any::type_name::<Result<()>>());
     let variants = RandomState::new();

@@ -6,15 +6,19 @@
 //! [`Leadership::lost`] says so in time; what a machine that was paused cannot know, the token
 //! makes harmless.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use raft::{LeadershipToken, Lease, LeaseEpoch};
+use tokio::sync::watch;
 
 use crate::clock;
 use crate::error::{Error, Result};
 use crate::handle::node::RaftNode;
-use crate::handle::shared::{Holder, Shared};
+use crate::handle::shared::{Holder, Leases, Shared};
+
+/// How long a shutdown waits for work to finish.
+pub(crate) const FINISH_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The right to act as the only leader, with its fencing token.
 ///
@@ -36,7 +40,9 @@ use crate::handle::shared::{Holder, Shared};
 pub struct Leadership {
     shared: Arc<Shared>,
     epoch: LeaseEpoch,
-    /// Held back by it: the hand-over of the lead.
+    /// Set once the work looks out for a request to stop. The leadership then lasts through a hand-over.
+    finisher: OnceLock<watch::Receiver<()>>,
+    /// Delays a hand-over. Dropped last, since that wakes the driver.
     _holder: Holder,
 }
 
@@ -58,8 +64,7 @@ impl Leadership {
     ///
     /// A hand-over or a change to a shorter lease can end it sooner.
     pub fn remaining(&self) -> Duration {
-        let lease = self.shared.current_lease();
-        let lease = lease.filter(|lease| lease.epoch == self.epoch);
+        let lease = self.own_lease(self.shared.current_leases());
         lease.map_or(Duration::ZERO, |lease| lease.until.since(clock::now()))
     }
 
@@ -69,8 +74,7 @@ impl Leadership {
     pub async fn lost(&self) {
         let mut leases = self.shared.leases();
         loop {
-            let lease = *leases.borrow_and_update();
-            let Some(lease) = lease.filter(|lease| self.is_ours(lease)) else {
+            let Some(lease) = self.own_lease(*leases.borrow_and_update()) else {
                 return;
             };
             tokio::select! {
@@ -80,8 +84,26 @@ impl Leadership {
         }
     }
 
-    fn is_ours(&self, lease: &Lease) -> bool {
-        lease.epoch == self.epoch && clock::now() < lease.until
+    /// Returns whether a hand-over or shutdown has begun. From the first call on, either lets the work finish.
+    pub(crate) fn is_stop_requested(&self) -> bool {
+        self.finisher
+            .get_or_init(|| self.shared.finishers.subscribe());
+        self.shared
+            .current_lease()
+            .is_none_or(|lease| lease.epoch != self.epoch)
+    }
+
+    /// Waits for [`is_stop_requested`](Self::is_stop_requested).
+    pub(crate) async fn stop_requested(&self) {
+        let mut leases = self.shared.leases();
+        while !self.is_stop_requested() && leases.changed().await.is_ok() {}
+    }
+
+    fn own_lease(&self, leases: Leases) -> Option<Lease> {
+        let finishing = leases.finishing.filter(|_| self.finisher.get().is_some());
+        let lease = leases.leading.or(finishing)?;
+        (lease.epoch == self.epoch && (lease.from..lease.until).contains(&clock::now()))
+            .then_some(lease)
     }
 }
 
@@ -93,13 +115,14 @@ impl RaftNode {
     pub async fn leadership(&self) -> Result<Leadership> {
         let mut leases = self.shared().leases();
         loop {
-            let lease = *leases.borrow_and_update();
+            let lease = leases.borrow_and_update().leading;
             // Held first, looked at then: a hand-over that begins in between sees the holder.
             let holder = self.shared().hold();
             if let Some(lease) = self.shared().current_lease() {
                 return Ok(Leadership {
                     shared: Arc::clone(self.shared()),
                     epoch: lease.epoch,
+                    finisher: OnceLock::new(),
                     _holder: holder,
                 });
             }

@@ -15,3 +15,4 @@ pub(crate) mod presence;
 pub(crate) mod shared;
 pub(crate) mod status;
 pub(crate) mod work_monitor;
+pub(crate) mod worker;

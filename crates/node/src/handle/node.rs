@@ -16,6 +16,7 @@ use crate::handle::shared::{Shared, lock};
 use crate::handle::status::Status;
 use crate::log::history::LogLine;
 use crate::log::{Log, LogFunction};
+use crate::messaging::Messaging;
 use crate::metrics::Metrics;
 use crate::state::command::Command;
 use crate::state::kv::{Asks, Kv};
@@ -47,6 +48,9 @@ pub struct RaftNode {
 /// The settings that a node's owner can read back without waiting for the node's task.
 pub(crate) struct Configured {
     pub(crate) log: Log,
+    pub(crate) messaging: Messaging,
+    /// `PREFIX/CLUSTER`
+    pub(crate) topic_root: String,
     pub(crate) metric: Mutex<Metric>,
     pub(crate) election_timeout: Duration,
     pub(crate) heartbeat_interval: Duration,
@@ -427,6 +431,15 @@ impl RaftNode {
             .with_commit_time(&self.shared.commit_time)
             .with_renewals(&self.shared.renewals)
             .with_failover(self.shared.failover.get().copied())
+    }
+
+    /// Returns an MQTT client for your own messages, with this node's broker settings. See [`messaging`](crate::messaging).
+    pub fn messaging(&self) -> Messaging {
+        self.configured.messaging.clone()
+    }
+
+    pub(crate) fn topic_root(&self) -> &str {
+        &self.configured.topic_root
     }
 
     pub(crate) fn shared(&self) -> &Arc<Shared> {

@@ -1,6 +1,6 @@
 //! State shared between a node's driver and its handles.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -28,8 +28,11 @@ const SESSION_TRIAL: Duration = Duration::from_secs(10);
 /// State shared between the driver and the handles.
 #[derive(Debug, Default)]
 pub(crate) struct Shared {
-    lease: Mutex<Option<Lease>>,
-    leases: watch::Sender<Option<Lease>>,
+    leases: watch::Sender<Leases>,
+    /// Each [`Leadership`](crate::Leadership) whose work finishes before a hand-over holds a receiver.
+    pub(crate) finishers: watch::Sender<()>,
+    /// The names of the running consumers.
+    pub(crate) consumers: Mutex<BTreeSet<String>>,
     /// How many act on the lease.
     holders: Mutex<usize>,
     let_go: Notify,
@@ -52,6 +55,14 @@ pub(crate) struct Shared {
     sessions: watch::Sender<Sessions>,
     /// Settings that callers have changed since the start.
     changed: Mutex<Changed>,
+}
+
+/// The node's right to act as the only leader. At most one of the two is set.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Leases {
+    pub(crate) leading: Option<Lease>,
+    /// During a hand-over or shutdown: running work may finish, but none may begin.
+    pub(crate) finishing: Option<Lease>,
 }
 
 /// Whether the brokers allow the node's user more than one session.
@@ -84,17 +95,17 @@ impl Shared {
         })
     }
 
-    pub(crate) fn set_lease(&self, lease: Option<Lease>) {
-        *lock(&self.lease) = lease;
-        self.leases.send_if_modified(|shown| {
-            let changed = *shown != lease;
-            *shown = lease;
-            changed
-        });
+    pub(crate) fn set_leases(&self, leases: Leases) {
+        self.leases
+            .send_if_modified(|shown| std::mem::replace(shown, leases) != leases);
+    }
+
+    pub(crate) fn current_leases(&self) -> Leases {
+        *self.leases.borrow()
     }
 
     /// Every change of the lease.
-    pub(crate) fn leases(&self) -> watch::Receiver<Option<Lease>> {
+    pub(crate) fn leases(&self) -> watch::Receiver<Leases> {
         self.leases.subscribe()
     }
 
@@ -120,7 +131,7 @@ impl Shared {
 
     /// The lease, if the clock at this moment lies within it.
     pub(crate) fn current_lease(&self) -> Option<Lease> {
-        let lease = *lock(&self.lease);
+        let lease = self.current_leases().leading;
         // The clock is read last: a process that was stopped before it may not claim what has
         // run out meanwhile.
         lease.filter(|lease| {

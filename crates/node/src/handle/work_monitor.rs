@@ -10,6 +10,10 @@ pub(crate) struct WorkMonitor {
     pub(crate) history: WorkHistory,
     /// `None` lets the work block for ever.
     pub(crate) stall_timeout: Option<Duration>,
+    /// How many calls such as `lead` and `consume` are running.
+    pub(super) workers: usize,
+    /// Whether the last of them to end has asked to leave the lead to others.
+    pub(super) gives_way: bool,
     /// The start of each call to `poll` that has not returned yet.
     polls: Vec<Time>,
 }
@@ -38,6 +42,10 @@ impl WorkMonitor {
     pub(crate) fn availability(&self, now: Time) -> Availability {
         match self.stalls_at() {
             Some(at) if now >= at => Availability::Stalled,
+            _ if self.workers == 0 && self.gives_way => self
+                .history
+                .availability(now)
+                .max(Availability::SteppedDown),
             _ => self.history.availability(now),
         }
     }

@@ -73,6 +73,16 @@ pub(crate) struct Fields<'a> {
 }
 
 impl Log {
+    /// The log of an MQTT client that belongs to no node.
+    pub(crate) fn of_client() -> Log {
+        let log = Log {
+            node: "client".into(),
+            ..Log::default()
+        };
+        log.stderr.set_on(true);
+        log
+    }
+
     pub(crate) fn info(&self, message: &str) {
         self.say(Level::INFO, message, Fields::default());
     }

@@ -27,7 +27,8 @@ use crate::brokers::links::{self, Links, Reached};
 use crate::clock;
 use crate::direct::paths::DirectPaths;
 use crate::error::{Error, Result};
-use crate::handle::shared::Shared;
+use crate::handle::leadership::FINISH_TIMEOUT;
+use crate::handle::shared::{Leases, Shared};
 use crate::handle::status::{Broker, Status};
 use crate::integrations::Integrations;
 use crate::integrations::leader_topic::LeaderTopic;
@@ -160,6 +161,8 @@ pub(crate) struct DriverState {
     /// Changes of presence, held back until the list shows them.
     presence_events: Vec<PresenceEvent>,
     stopping: bool,
+    /// A shutdown waits until this time for work to finish. It stays set afterwards, so that no work begins again.
+    finish_by: Option<Time>,
     /// The node's cluster has ended in favour of this node's.
     successor: Option<Name>,
     /// The state is to be kept for the operator then.
@@ -183,7 +186,10 @@ impl Driver {
         };
         self.close(&result).await;
         // Told to stop, it does; its cluster ends when it is started again.
-        let successor = self.state.successor.filter(|_| !self.state.stopping);
+        let successor = self
+            .state
+            .successor
+            .filter(|_| !self.state.stopping && self.state.finish_by.is_none());
         if successor.is_some() {
             self.shared.clusters_left.fetch_add(1, Ordering::Relaxed);
             self.state.watchers.end();
@@ -205,6 +211,9 @@ impl Driver {
         self.wait().await?;
         self.gather()?;
         self.follow_work();
+        if self.state.finish_by.is_some() && !self.state.stopping {
+            self.shut_down();
+        }
         let mut inputs = std::mem::take(&mut self.state.inputs);
         self.state.watchers.next_step();
         let now = clock::now();
@@ -224,7 +233,7 @@ impl Driver {
             self.state.commit_timer.look(raft, now, commits);
         }
         // A claim that is withdrawn or shortened must be so before anyone is told why.
-        self.shared.set_lease(self.replica.lease());
+        self.shared.set_leases(self.leases());
         self.shared.set_cluster_id(self.replica.cluster_id());
         self.shared.renewals.schedule().gatherings = self.replica.gatherings();
         self.shared.commit_time.set(self.replica.commit_time());
@@ -259,6 +268,32 @@ impl Driver {
             let _ = caller.send(());
         }
         Ok(())
+    }
+
+    fn leases(&self) -> Leases {
+        let (leading, finishing) = (self.replica.lease(), self.replica.finishing_lease());
+        match self.state.finish_by {
+            None => Leases { leading, finishing },
+            Some(_) => Leases {
+                leading: None,
+                finishing: leading.or(finishing).filter(|_| !self.state.stopping),
+            },
+        }
+    }
+
+    /// Leaves the cluster once the work has finished. A node without a successor would otherwise cut it off.
+    fn shut_down(&mut self) {
+        let now = clock::now();
+        if !self.shared.finishers.is_closed()
+            && now < *self.state.finish_by.get_or_insert(now + FINISH_TIMEOUT)
+        {
+            return;
+        }
+        self.state.stopping = true;
+        if self.replica.heeds_system_state() && crate::runtime::system_state::is_stopping() {
+            self.state.inputs.push(Input::SystemStopping);
+        }
+        self.state.inputs.push(Input::Leave);
     }
 
     fn environment(&self, now: Time) -> Environment {
@@ -314,7 +349,7 @@ impl Driver {
         }
         // What is overdue already says nothing of a pause.
         self.state.wake_at = wake_at.map(|at| at.max(now));
-        let relinquishing = self.state.relinquishing;
+        let relinquishing = self.state.relinquishing || self.state.finish_by.is_some();
         let abandoned = self.state.abandoned;
         let timer = clock::wait_until(wake_at);
         tokio::select! {
@@ -369,6 +404,7 @@ impl Driver {
             self.replica.next_deadline(),
             self.integrations.next_deadline(),
             self.shared.work().deadline(now),
+            self.state.finish_by.filter(|_| !self.state.stopping),
             late,
         ];
         own.into_iter().flatten().chain(edges).min()
@@ -728,14 +764,7 @@ impl Driver {
             }
             Command::TakeOver => Input::TakeOver,
             Command::Wake(caller) => return self.state.woken_by.extend(caller),
-            Command::Shutdown => {
-                self.state.stopping = true;
-                if self.replica.heeds_system_state() && crate::runtime::system_state::is_stopping()
-                {
-                    self.state.inputs.push(Input::SystemStopping);
-                }
-                Input::Leave
-            }
+            Command::Shutdown => return self.shut_down(),
         };
         self.state.inputs.push(input);
     }
@@ -928,7 +957,7 @@ impl Driver {
     fn log_claim(&mut self, now: Time) {
         let claim = match self.shared.current_lease() {
             Some(lease) => Claim::Held(lease.epoch.token().0),
-            None if self.state.stopping => Claim::Stopping,
+            None if self.state.stopping || self.state.finish_by.is_some() => Claim::Stopping,
             None if self.is_cut_off() => Claim::CutOff,
             None => Claim::Ended,
         };
@@ -1057,7 +1086,7 @@ impl Driver {
 
     /// Says farewell where there is still someone to hear it.
     async fn close(&mut self, result: &Result<()>) {
-        self.shared.set_lease(None);
+        self.shared.set_leases(Leases::default());
         if result.is_err() {
             let effects = self
                 .replica

@@ -33,6 +33,7 @@ use crate::integrations::mqtt_api::MqttApi;
 use crate::integrations::mqtt_api::own_session::OwnSession;
 use crate::integrations::withdraw::HOME_ASSISTANT;
 use crate::log::{ClusterLog, Hook, Log};
+use crate::messaging::{Endpoint, Messaging};
 use crate::runtime::default_dir;
 use crate::runtime::driver::{Driver, DriverState, End, SharedPlan};
 use crate::runtime::fence::Fence;
@@ -377,7 +378,18 @@ impl NodeBuilder {
             shared: Arc::clone(&shared),
             log: log.clone(),
         };
+        let mut mqtt = begun.checked.timing.mqtt.clone();
+        for options in &mut mqtt.brokers {
+            options.address_cache = begun.connected.addresses.0.clone();
+        }
+        let messaging = Messaging::new(Endpoint::new(
+            mqtt,
+            log.clone(),
+            self.one_session.then_some(true),
+        ));
         let configured = Configured {
+            messaging: messaging.clone(),
+            topic_root: begun.checked.topics.root().to_owned(),
             log: log.clone(),
             metric: Mutex::new(begun.checked.metric),
             election_timeout: begun.checked.timing.raft.election_timeout,
@@ -388,6 +400,7 @@ impl NodeBuilder {
             let shared = Arc::clone(&handles.shared);
             let result = self.live(begun, handles).await;
             shared.end_presence();
+            messaging.close().await;
             if let Err(error) = &result {
                 log.warn(&format!("stopped: {error}"));
             }

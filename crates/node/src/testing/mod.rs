@@ -178,6 +178,21 @@ impl TestCluster {
         self.wait_for("the condition", holds).await;
     }
 
+    /// Waits until a new [consumer](RaftNode::consume) has subscribed, so that the broker keeps its messages.
+    pub async fn wait_for_consumer(&self, name: &str) {
+        let (key, started) = (
+            format!("{}{name}", replica::reserved::CONSUMERS),
+            Instant::now(),
+        );
+        while !matches!(self.leader().await.get_str(&key).await, Ok(Some(_))) {
+            assert!(
+                started.elapsed() < DEADLINE,
+                "waited {DEADLINE:?} for the consumer {name:?}: {self:#?}"
+            );
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+    }
+
     /// Connects a new [`Client`] to the cluster.
     pub async fn client(&self) -> Client {
         let node = self.builder(self.url(), &self.voters[0]);
@@ -234,7 +249,7 @@ impl TestCluster {
         self.machines[self.index(name)].link.set_cut(false);
     }
 
-    /// Stops the broker, which closes all connections and loses its retained messages.
+    /// Stops the broker, which closes all connections and loses its retained messages and the sessions of consumers.
     pub async fn stop_broker(&mut self) {
         self.network.stop_broker().await;
     }
@@ -364,7 +379,8 @@ impl Drop for Process {
         self.runtime = None;
         // The test's tasks outlive the node, unlike those of a real process, and must see that it has ended.
         let shared = self.node.shared();
-        shared.set_lease(None);
+        shared.set_leases(Default::default());
+        self.node.messaging().begin_to_close();
         shared.end_presence();
         shared.status.send_modify(|status| {
             status.connected = false;

@@ -3,6 +3,7 @@
 Everything here is for `asyncio`; :mod:`raft_over_mqtt.sync` has the same for programs without it.
 """
 
+from ._messaging import Message, Output, Subscription
 from ._native import generate_key
 from ._node import ActiveNode, HandOver, RaftClient, RaftNode, Status
 from ._state import Candidate, Change, Claim, Claiming, Data, Entry, Member, Prefix, Transacted, Watch, Written
@@ -44,9 +45,11 @@ __all__ = [
     "HandOver",
     "LeaseEnded",
     "Member",
+    "Message",
     "NotFormed",
     "NotYet",
     "OptionError",
+    "Output",
     "Prefix",
     "RaftClient",
     "RaftError",
@@ -54,6 +57,7 @@ __all__ = [
     "Refused",
     "Status",
     "Stopped",
+    "Subscription",
     "TimedOut",
     "TooLarge",
     "Transacted",

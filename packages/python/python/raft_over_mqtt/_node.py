@@ -13,6 +13,7 @@ from typing import Any, Literal, TypedDict, TypeVar
 
 from ._arguments import check_callable, milliseconds, with_options_of
 from ._bridge import bridge, directories, hand_over_at_end, hiding_nothing
+from ._messaging import Consumer, Message, Output
 from ._state import Claim, Claiming, State, is_failure, is_stray_cancellation, while_held
 from .errors import OptionError, RaftError, error_of
 
@@ -425,6 +426,26 @@ class RaftNode(State):
             if is_failure(error) or is_stray_cancellation(error):
                 await self._report_failure()
             raise
+
+    async def consume(
+        self, name: str, filters: str | Sequence[str], handler: Callable[[Message, Output], object]
+    ) -> None:
+        """Await `handler(message, out)` for each message, on the leader only, at least once and in order.
+
+        This returns when the node stops. The handler is cancelled if the lead is lost, but a planned hand-over lets it
+        finish. If it raises, so does this, and the next leader gets the same message.
+        """
+        check_callable(handler, "handler")
+        await (await self._consumer(name, filters)).run(handler)
+
+    async def _consumer(self, name: str, filters: str | Sequence[str]) -> Consumer:
+        way, _ = self._running()
+        made = await self._ask("consume", name=name, filters=[filters] if isinstance(filters, str) else list(filters))
+        return Consumer(way, made["handle"])
+
+    async def remove_consumer(self, name: str) -> None:
+        """Delete a consumer's session from the broker, with all messages that it has not handled."""
+        await self._ask("removeConsumer", name=name)
 
     async def _report_failure(self) -> None:
         # A node that has stopped, or belongs to the parent of a fork, has no lead to give up.

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from ._arguments import check_callable, json_of, milliseconds, steps
 from ._bridge import Asked, Bridge, hiding_nothing
 from ._log import log_line
+from ._messaging import Subscription
 from .errors import Closed, LeaseEnded, OptionError, RaftError, error_of
 
 if TYPE_CHECKING:
@@ -376,6 +377,15 @@ class State:
     async def _ask(self, op: str, **request: Any) -> Any:
         way, handle = self._running()
         return await way.ask(op, on=handle, warn=lambda line: self._log(line, "warn", line), **request)
+
+    async def publish(self, topic: str, payload: Data, *, qos: int = 1, retain: bool = False) -> None:
+        """Publish an MQTT message, and with QoS 1 wait for the broker's acknowledgement, also through an outage."""
+        await self._ask("publish", topic=topic, payload=payload, qos=qos, retain=retain)
+
+    async def subscribe(self, filter: str, *, qos: int = 1) -> Subscription:
+        """Subscribe to a topic filter. It misses what is published while the connection is down."""
+        way, _ = self._running()
+        return Subscription(way, (await self._ask("subscribe", filter=filter, qos=qos))["handle"])
 
     async def put(self, key: Data, value: Data, *, lease: int | None = None, timeout: float | None = None) -> Written:
         """Set a key. It is on the disks of a majority when this returns."""

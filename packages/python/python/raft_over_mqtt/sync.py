@@ -24,9 +24,10 @@ from collections.abc import Awaitable, Callable, Coroutine, Iterator, Mapping, S
 from types import TracebackType
 from typing import Any, Generic, TypeVar
 
-from . import _node, _state
+from . import _messaging, _node, _state
 from ._arguments import check_plain_function, with_options_of
 from ._bridge import hand_over_at_end, hiding_nothing
+from ._messaging import Message
 from ._node import ActiveNode, Status
 from ._state import Change, Data, Entries, Entry, Members, Prefix, Transacted, Written
 from .errors import Closed, LeaseEnded, RaftError
@@ -218,10 +219,51 @@ class _Changes(Iterator[Change]):
             self._next.cancel()
 
 
+class Subscription(Iterator[Message]):
+    """The messages that match one filter: `for message in subscription`."""
+
+    def __init__(self, subscription: _messaging.Subscription) -> None:
+        """Wrap a subscription of the event loop."""
+        self._subscription = subscription
+
+    def __next__(self) -> Message:
+        """Wait for the next message."""
+        try:
+            return _wait(self._subscription.__anext__())
+        except StopAsyncIteration:
+            raise StopIteration from None
+
+    def unsubscribe(self) -> None:
+        """End the subscription, and any loop over it."""
+        _end(self._subscription.unsubscribe())
+
+
+class Output:
+    """The second argument of a consumer's handler, as :class:`raft_over_mqtt.Output`."""
+
+    def __init__(self, out: _messaging.Output) -> None:
+        """Wrap an output of the event loop."""
+        self._out = out
+        #: The leader's fencing token.
+        self.token = out.token
+
+    def publish(self, topic: str, payload: Data, *, qos: int = 1, retain: bool = False) -> None:
+        """Queue a message. This fails once the lead is lost."""
+        _wait(self._out.publish(topic, payload, qos=qos, retain=retain))
+
+
 class _State(Generic[Of]):
     """The replicated state."""
 
     _inner: Of
+
+    def publish(self, topic: str, payload: Data, *, qos: int = 1, retain: bool = False) -> None:
+        """Publish an MQTT message, and with QoS 1 wait for the broker's acknowledgement, also through an outage."""
+        _wait(self._inner.publish(topic, payload, qos=qos, retain=retain))
+
+    def subscribe(self, filter: str, *, qos: int = 1) -> Subscription:
+        """Subscribe to a topic filter. It misses what is published while the connection is down."""
+        return Subscription(_wait(self._inner.subscribe(filter, qos=qos)))
 
     def put(self, key: Data, value: Data, *, lease: int | None = None, timeout: float | None = None) -> Written:
         """Set a key. It is on the disks of a majority when this returns."""
@@ -497,6 +539,26 @@ class RaftNode(_State[_node.RaftNode]):
             if _state.is_failure(error):
                 _end(self._inner._report_failure())
             raise
+
+    def consume(self, name: str, filters: str | Sequence[str], handler: Callable[[Message, Output], object]) -> None:
+        """Call `handler` on this thread, as :meth:`raft_over_mqtt.RaftNode.consume`. It cannot be interrupted."""
+        check_plain_function(handler, "handler")
+        consumer = _wait(self._inner._consumer(name, filters))
+        try:
+            while delivery := _wait(consumer.next()):
+                message, out = delivery
+                try:
+                    handler(message, Output(out))
+                except Exception as error:
+                    _wait(consumer.report(out, error))
+                else:
+                    _wait(consumer.report(out, None))
+        finally:
+            _end(consumer._close())
+
+    def remove_consumer(self, name: str) -> None:
+        """Delete a consumer's session from the broker, with all messages that it has not handled."""
+        _wait(self._inner.remove_consumer(name))
 
     def step_down(self, seconds: float = 60) -> None:
         """Leave the lead to any other node for this time. A later call replaces the time."""

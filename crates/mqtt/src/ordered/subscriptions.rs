@@ -6,10 +6,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use mqtt::{MAX_SUBSCRIPTIONS, Qos};
-
-use crate::caller::{Caller, Done};
-use crate::failure::Failure;
+use super::CallError;
+use super::caller::{Caller, Done};
+use crate::{MAX_SUBSCRIPTIONS, Qos};
 
 /// After so many sessions that ended while a filter was asked for alone, it counts as refused, unless the
 /// broker has granted it before.
@@ -58,13 +57,11 @@ impl Subscriptions {
     }
 
     fn check(&self, filter: &str) -> Done {
-        if !mqtt::is_topic_filter(filter) {
-            return Err(Failure::option(&format!("{filter:?} is no topic filter")));
+        if !crate::is_topic_filter(filter) {
+            return Err(CallError::InvalidFilter(filter.to_owned()));
         }
         if self.filters.len() >= MAX_SUBSCRIPTIONS && !self.filters.contains_key(filter) {
-            return Err(Failure::option(&format!(
-                "a client has at most {MAX_SUBSCRIPTIONS} subscriptions: use `+` or `#` to cover several topics"
-            )));
+            return Err(CallError::TooManyFilters);
         }
         Ok(())
     }
@@ -128,8 +125,8 @@ impl Subscriptions {
         if known.hang_ups < MAX_HANG_UPS || known.was_granted {
             return;
         }
-        known.tell(&Err(Failure::refused(
-            "the broker closes the connection instead of answering",
+        known.tell(&Err(CallError::Refused(
+            "the broker closes the connection instead of answering".to_owned(),
         )));
         self.filters.remove(filter);
         self.suspects.remove(filter);

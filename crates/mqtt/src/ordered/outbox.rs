@@ -6,47 +6,13 @@
 
 use std::collections::VecDeque;
 
-use mqtt::{Delivery, Event, PublishError, Publisher, Qos, SessionEpoch};
-use raft_over_mqtt::Data;
-use serde::Deserialize;
-
-use crate::caller::Caller;
-use crate::failure::Failure;
-use crate::subscriptions::{Ask, Subscriptions};
+use super::subscriptions::{Ask, Subscriptions};
+use super::{Call, CallError, Caller, Kind};
+use crate::{Delivery, Event, PublishError, Publisher, Qos, SessionEpoch};
 
 /// How often a message is sent again because the connection broke before the broker answered. Some brokers close the
 /// connection of a client that may not publish there.
 const MAX_HANG_UPS: u32 = 3;
-
-/// A program's call to publish, subscribe or unsubscribe.
-#[derive(Clone, Debug, Deserialize)]
-pub(crate) struct Call {
-    kind: Kind,
-    topic: String,
-    payload: Option<Data>,
-    #[serde(default)]
-    qos: u8,
-    #[serde(default)]
-    retain: bool,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "camelCase")]
-enum Kind {
-    Publish,
-    Subscribe,
-    Unsubscribe,
-}
-
-impl Call {
-    /// QoS 2 is not spoken; 1 comes next to it.
-    fn qos(&self) -> Qos {
-        match self.qos {
-            0 => Qos::AtMostOnce,
-            _ => Qos::AtLeastOnce,
-        }
-    }
-}
 
 /// A call that is not done yet.
 struct Pending {
@@ -102,10 +68,13 @@ impl Outbox {
                 self.subscriptions.on_connected()
             }
             Event::Disconnected { epoch: Some(_), .. } => return self.on_disconnected(),
+            Event::Disconnected { .. } => {
+                return self.waiting.retain(|it| !it.caller.is_cancelled());
+            }
             Event::Subscribed { filter } => self.subscriptions.on_answer(filter, &Ok(())),
             Event::SubscribeRefused { filter, detail } => self
                 .subscriptions
-                .on_answer(filter, &Err(Failure::refused(detail))),
+                .on_answer(filter, &Err(CallError::Refused(detail.clone()))),
             _ => return,
         };
         self.ask(ask);
@@ -130,6 +99,7 @@ impl Outbox {
             && let Some(next) = self.waiting.pop_front()
         {
             match kind {
+                Kind::Publish if next.caller.is_cancelled() => {}
                 Kind::Publish => self.publish(next),
                 Kind::Subscribe => self.subscribe(next),
                 Kind::Unsubscribe => self.unsubscribe(next),
@@ -164,8 +134,8 @@ impl Outbox {
 
     fn publish(&mut self, next: Pending) {
         let (publisher, call) = (&self.publisher, &next.call);
-        let payload = call.payload.clone().map(|data| data.0).unwrap_or_default();
-        let (topic, qos, retain) = (call.topic.as_str(), call.qos(), call.retain);
+        let payload = call.payload.clone();
+        let (topic, qos, retain) = (call.topic.as_str(), call.qos, call.retain);
         let sent = match qos {
             Qos::AtMostOnce => publisher
                 .publish(topic, payload, qos, retain)
@@ -185,13 +155,12 @@ impl Outbox {
                 self.epoch = None;
                 self.waiting.push_front(next);
             }
-            Err(error) => next.caller.tell(Err(failure(error))),
+            Err(error) => next.caller.tell(Err(error.into())),
         }
     }
 
     fn subscribe(&mut self, Pending { call, caller, .. }: Pending) {
-        let qos = call.qos();
-        let ask = self.subscriptions.add(call.topic, qos, caller);
+        let ask = self.subscriptions.add(call.topic, call.qos, caller);
         self.ask(ask);
     }
 
@@ -215,7 +184,7 @@ impl Outbox {
     fn on_answer(&mut self, answer: Result<(), PublishError>) {
         let is_cut_off = answer == Err(PublishError::Unanswered) && !self.is_up();
         if !is_cut_off && let Some((oldest, _)) = self.sent.pop_front() {
-            oldest.caller.tell(answer.map_err(failure));
+            oldest.caller.tell(answer.map_err(CallError::from));
         }
     }
 
@@ -247,22 +216,9 @@ impl Outbox {
         }
         for (unanswered, _) in self.sent.drain(..).rev() {
             match unanswered.hang_ups > MAX_HANG_UPS {
-                true => unanswered
-                    .caller
-                    .tell(Err(failure(PublishError::Unanswered))),
+                true => unanswered.caller.tell(Err(PublishError::Unanswered.into())),
                 false => self.waiting.push_front(unanswered),
             }
         }
-    }
-}
-
-fn failure(error: PublishError) -> Failure {
-    match error {
-        PublishError::Refused { detail } => Failure::refused(&detail),
-        PublishError::Unanswered => Failure::new(
-            "UNKNOWN",
-            format!("{error}, and may or may not have it: check its access list and its limits"),
-        ),
-        error => Failure::option(&error.to_string()),
     }
 }

@@ -1,0 +1,83 @@
+//! Acknowledgements and flow control in a session that outlives its connection.
+//!
+//! The broker repeats every message that it has no PUBACK for, also to another process with the same client id. So a
+//! PUBACK is sent only when the caller has asked for it, and the broker has accepted all that was published before.
+//!
+//! The broker's own PUBACKs share one stream with its messages, so a connection that stopped reading would never see
+//! them. When the inbound queue is full, messages are therefore discarded unacknowledged, and left to the next connection.
+
+use std::time::Duration;
+
+use crate::link::{Event, Link};
+use crate::queue::Weight;
+
+/// The settings of a persistent session. See [`Options::persistence`](crate::Options::persistence).
+#[derive(Clone, Copy, Debug)]
+pub struct Persistence {
+    /// How long the broker keeps the session without a connection. MQTT 3.1.1 leaves that to the broker.
+    pub expiry: Duration,
+    /// A larger message is reported as [`Event::Oversized`]. The broker is not told, since it would drop it silently.
+    pub max_incoming: usize,
+}
+
+/// A PUBACK that the caller has asked for.
+pub(crate) struct PendingAck {
+    pub(crate) packet_id: u16,
+    /// How many publishes the broker must have accepted first.
+    pub(crate) after: u64,
+}
+
+impl Weight for PendingAck {
+    fn weight(&self) -> usize {
+        0
+    }
+}
+
+/// The state of one connection. Its publishes are numbered from 0.
+#[derive(Default)]
+pub(crate) struct Persistent {
+    /// The first publish that the broker refused or never answered.
+    failed: Option<u64>,
+    has_overflowed: bool,
+    /// QoS 0 messages that did not fit.
+    lost: u64,
+}
+
+impl Persistent {
+    pub(crate) fn on_failed(&mut self, publish: u64) {
+        self.failed = Some(self.failed.map_or(publish, |first| first.min(publish)));
+    }
+
+    /// Whether no further message can be acknowledged, so that the connection has to end.
+    pub(crate) fn has_failed(&self) -> bool {
+        self.failed.is_some()
+    }
+
+    /// Returns the next packet to acknowledge, given that the broker has answered the first `answered` publishes.
+    pub(crate) fn next_ack(&self, link: &Link, answered: u64) -> Option<u16> {
+        let accepted = self.failed.map_or(answered, |first| first.min(answered));
+        let ack = link.acks.pop_if(|ack| ack.after <= accepted)?;
+        Some(ack.packet_id)
+    }
+
+    /// Queues an event for the caller without ever waiting for room.
+    pub(crate) fn deliver(&mut self, event: Event, link: &Link) {
+        let will_be_repeated = match &event {
+            Event::Message(message) => message.packet_id.is_some(),
+            Event::Oversized { packet_id, .. } => packet_id.is_some(),
+            _ => return link.inbound.push_over(event),
+        };
+        if self.has_overflowed || link.offer(event).is_ok() {
+            return;
+        }
+        if will_be_repeated {
+            self.has_overflowed = true;
+            link.inbound.push_over(Event::Overflowed);
+        } else {
+            self.lost += 1;
+            if self.lost.is_power_of_two() {
+                link.inbound.push_over(Event::Dropped { total: self.lost });
+            }
+        }
+    }
+}

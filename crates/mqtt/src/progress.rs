@@ -1,0 +1,93 @@
+//! Decides when a connection pings its broker, and when it gives up on a silent one.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::options::Options;
+
+/// When the broker last sent something, and when this session last did.
+pub(crate) struct ProgressClock {
+    progress_timeout: Duration,
+    ping_timeout: Duration,
+    /// `None` if the broker wants no keep-alive.
+    pub(crate) keep_alive: Option<Duration>,
+    pub(crate) heard: Instant,
+    spoke: Instant,
+    /// The last PINGREQ since `heard`.
+    probed: Option<Instant>,
+}
+
+pub(crate) enum Progress {
+    Fine,
+    Probe,
+    Stalled(Duration),
+}
+
+impl ProgressClock {
+    pub(crate) fn new(options: &Options) -> Self {
+        let now = Instant::now();
+        Self {
+            progress_timeout: options.effective_progress_timeout(),
+            ping_timeout: options.ping_timeout.unwrap_or(Duration::MAX),
+            keep_alive: Some(Duration::from_secs(u64::from(options.keep_alive_secs()))),
+            heard: now,
+            spoke: now,
+            probed: None,
+        }
+    }
+
+    pub(crate) fn heard(&mut self) {
+        self.heard = Instant::now();
+        self.probed = None;
+    }
+
+    pub(crate) fn spoke(&mut self) {
+        self.spoke = Instant::now();
+    }
+
+    /// Half the progress timeout to wait, half for the answer.
+    fn patience(&self) -> Duration {
+        self.progress_timeout / 2
+    }
+
+    /// `blocked`: the session does not read, so it cannot tell whether the broker is silent.
+    pub(crate) fn check(&mut self, blocked: bool) -> Progress {
+        let now = Instant::now();
+        if !blocked {
+            match self.probed {
+                Some(probed) if now >= probed + self.patience().min(self.ping_timeout) => {
+                    return Progress::Stalled(now - self.heard);
+                }
+                None if now >= self.heard + self.patience() => {
+                    self.probed = Some(now);
+                    return Progress::Probe;
+                }
+                _ => {}
+            }
+        }
+        if self.keep_alive_due().is_some_and(|due| now >= due) {
+            self.spoke = now;
+            return Progress::Probe;
+        }
+        Progress::Fine
+    }
+
+    /// Never later than the next thing due; may be earlier, since hearing from the broker moves
+    /// it and does not touch the timer.
+    pub(crate) fn next_check(&self, blocked: bool) -> Instant {
+        let progress = match self.probed {
+            Some(probed) => probed + self.patience().min(self.ping_timeout),
+            None if blocked => Instant::now() + self.patience(),
+            None => self.heard + self.patience(),
+        };
+        self.keep_alive_due()
+            .map_or(progress, |due| due.min(progress))
+    }
+
+    /// Early enough for a late timer and a slow network: the broker waits for 1.5 times the keep-alive.
+    fn keep_alive_due(&self) -> Option<Instant> {
+        self.keep_alive
+            .map(|keep_alive| self.spoke + keep_alive / 2)
+    }
+}

@@ -1,0 +1,142 @@
+//! Publishing, subscribing and consuming without async.
+
+use std::fmt::Display;
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::sync::mpsc::RecvTimeoutError;
+use std::time::Duration;
+
+use crate::blocking::RaftNode;
+use crate::blocking::changes::received;
+use crate::blocking::driver::Runtime;
+use crate::brokers::connection::Mqtt;
+use crate::error::{Error, Result};
+use crate::messaging::{self, Message, PublishOptions, Qos};
+
+impl RaftNode {
+    /// Returns an MQTT client for your own messages, with this node's broker settings.
+    pub fn messaging(&self) -> Messaging {
+        Messaging(
+            self.as_async().messaging(),
+            Arc::clone(&self.driver.runtime),
+        )
+    }
+
+    /// Calls `handler` on this thread for each message, like the async [`consume`](crate::RaftNode::consume).
+    ///
+    /// The handler cannot be cancelled, so it may outlast the lease. Its publishes then fail. Another node takes over if
+    /// one call takes longer than the [`stall_timeout`](crate::NodeBuilder::stall_timeout), 8 s by default.
+    pub fn consume<E: From<Error> + Display>(
+        &self,
+        name: &str,
+        filters: impl IntoIterator<Item = impl Into<String>>,
+        mut handler: impl FnMut(Message, Output) -> std::result::Result<(), E>,
+    ) -> std::result::Result<(), E> {
+        let runtime = &self.driver.runtime;
+        let handler = async |message, out| handler(message, Output(out, Arc::clone(runtime)));
+        self.block_on(self.as_async().consume(name, filters, handler))
+    }
+
+    /// Deletes a consumer's session from the broker, with all messages that it has not handled.
+    pub fn remove_consumer(&self, name: &str) -> Result<()> {
+        self.block_on(self.as_async().remove_consumer(name))
+    }
+}
+
+/// An MQTT client whose methods block. It otherwise works and fails like [`messaging::Messaging`].
+#[derive(Clone, Debug)]
+pub struct Messaging(messaging::Messaging, Arc<Runtime>);
+
+impl Messaging {
+    /// Creates a client without a node, on a thread of its own.
+    pub fn new(mqtt: Mqtt) -> Result<Messaging> {
+        Ok(Messaging(mqtt.messaging(), Runtime::start()?))
+    }
+
+    /// Publishes a message with QoS 1, and waits until the broker has acknowledged it.
+    pub fn publish(&self, topic: impl AsRef<str>, payload: impl AsRef<[u8]>) -> Result<()> {
+        self.1.block_on(self.0.publish(topic, payload))
+    }
+
+    /// Like [`publish`](Self::publish), for QoS 0 or a retained message.
+    pub fn publish_with(
+        &self,
+        topic: impl AsRef<str>,
+        payload: impl AsRef<[u8]>,
+        options: PublishOptions,
+    ) -> Result<()> {
+        self.1
+            .block_on(self.0.publish_with(topic, payload, options))
+    }
+
+    /// Subscribes to a topic filter with QoS 1, and waits until the broker has confirmed that.
+    pub fn subscribe(&self, filter: impl AsRef<str>) -> Result<Subscription> {
+        self.subscribe_with(filter, Qos::AtLeastOnce)
+    }
+
+    /// Like [`subscribe`](Self::subscribe), with another maximum QoS.
+    pub fn subscribe_with(&self, filter: impl AsRef<str>, qos: Qos) -> Result<Subscription> {
+        let subscription = self.1.block_on(self.0.subscribe_with(filter, qos))?;
+        Ok(Subscription(subscription, Arc::clone(&self.1)))
+    }
+
+    /// Sends what is queued, disconnects, and ends all subscriptions.
+    pub fn close(&self) {
+        self.1.block_on(self.0.close());
+    }
+}
+
+/// An iterator over the messages of a [subscription](messaging::Subscription). Dropping it unsubscribes.
+#[derive(Debug)]
+pub struct Subscription(messaging::Subscription, Arc<Runtime>);
+
+impl Subscription {
+    /// Waits up to `timeout` for the next message.
+    ///
+    /// # Errors
+    /// `Timeout` if there was no message, and `Disconnected` once the client is closed.
+    pub fn next_timeout(
+        &mut self,
+        timeout: Duration,
+    ) -> std::result::Result<Message, RecvTimeoutError> {
+        received(
+            self.1
+                .block_for(timeout, poll_fn(|cx| self.0.poll_message(cx))),
+        )
+    }
+}
+
+impl Iterator for Subscription {
+    type Item = Message;
+
+    fn next(&mut self) -> Option<Message> {
+        self.1.block_on(poll_fn(|cx| self.0.poll_message(cx)))
+    }
+}
+
+/// Publishes for the handler of [`RaftNode::consume`], like [`messaging::Output`].
+#[derive(Clone, Debug)]
+pub struct Output(messaging::Output, Arc<Runtime>);
+
+impl Output {
+    /// Queues a message with QoS 1.
+    pub fn publish(&self, topic: impl AsRef<str>, payload: impl AsRef<[u8]>) -> Result<()> {
+        self.1.block_on(self.0.publish(topic, payload))
+    }
+
+    /// Like [`publish`](Self::publish), for QoS 0 or a retained message.
+    pub fn publish_with(
+        &self,
+        topic: impl AsRef<str>,
+        payload: impl AsRef<[u8]>,
+        options: PublishOptions,
+    ) -> Result<()> {
+        self.1
+            .block_on(self.0.publish_with(topic, payload, options))
+    }
+
+    /// Returns the leader's fencing token.
+    pub fn token(&self) -> raft::LeadershipToken {
+        self.0.token()
+    }
+}

@@ -1,0 +1,156 @@
+//! The handle for publishing and subscribing.
+
+use std::fmt;
+use std::sync::{Arc, Mutex, Weak};
+
+use bytes::Bytes;
+use mqtt::Qos;
+use mqtt::ordered::{Call, Kind};
+use tokio::sync::watch;
+
+use super::connection::Connection;
+use super::{Endpoint, PublishOptions, Subscription, filter};
+use crate::brokers::connection::Mqtt;
+use crate::error::Result;
+use crate::handle::shared::lock;
+use crate::log::Log;
+
+/// An MQTT client, from [`RaftNode::messaging`](crate::RaftNode::messaging),
+/// [`Client::messaging`](crate::Client::messaging) or [`Mqtt::messaging`].
+///
+/// It connects to the first broker when it is first used, and reconnects and subscribes again by itself. Calls wait
+/// while the broker is away, so use [`tokio::time::timeout`] to limit them. Clones share the connection.
+#[derive(Clone)]
+pub struct Messaging(Arc<Inner>);
+
+struct Inner {
+    endpoint: Arc<Endpoint>,
+    pool: Mutex<Pool>,
+    /// The task of each connection holds a receiver.
+    is_closed: watch::Sender<bool>,
+}
+
+/// Brokers differ in how many copies of a message they send for overlapping filters, and would repeat retained
+/// messages to the older subscription. So filters that overlap never share a connection.
+#[derive(Default)]
+struct Pool {
+    main: Option<Arc<Connection>>,
+    extra: Vec<Weak<Connection>>,
+}
+
+impl Mqtt {
+    /// Returns an MQTT client with these settings, for a program without a node. Its warnings go to `tracing`, or to
+    /// stderr if that has no subscriber.
+    pub fn messaging(self) -> Messaging {
+        Messaging::new(Endpoint::new(self, Log::of_client(), Some(false)))
+    }
+}
+
+impl Messaging {
+    pub(crate) fn new(endpoint: Endpoint) -> Messaging {
+        Messaging(Arc::new(Inner {
+            endpoint: Arc::new(endpoint),
+            pool: Mutex::default(),
+            is_closed: watch::Sender::new(false),
+        }))
+    }
+
+    /// Publishes a message with QoS 1, and waits until the broker has acknowledged it.
+    ///
+    /// Messages keep their order. One whose connection broke is sent again, so it can arrive twice. Dropping the future
+    /// withdraws the message unless it is already on its way.
+    ///
+    /// # Errors
+    /// Fails if the topic is invalid, if the broker refuses the message or the login, or if the client is closed.
+    pub async fn publish(&self, topic: impl AsRef<str>, payload: impl AsRef<[u8]>) -> Result<()> {
+        self.publish_with(topic, payload, PublishOptions::default())
+            .await
+    }
+
+    /// Like [`publish`](Self::publish), for QoS 0 or a retained message.
+    ///
+    /// With QoS 0 this returns once the message is queued, so call [`close`](Self::close) before your program exits.
+    ///
+    /// # Errors
+    /// Fails like [`publish`](Self::publish).
+    pub async fn publish_with(
+        &self,
+        topic: impl AsRef<str>,
+        payload: impl AsRef<[u8]>,
+        options: PublishOptions,
+    ) -> Result<()> {
+        let call = Call {
+            kind: Kind::Publish,
+            topic: topic.as_ref().to_owned(),
+            payload: Bytes::copy_from_slice(payload.as_ref()),
+            qos: options.qos,
+            retain: options.retain,
+        };
+        self.main().call(call).await
+    }
+
+    /// Subscribes to a topic filter with QoS 1, and waits until the broker has confirmed that.
+    ///
+    /// A filter that overlaps with another subscription gets a connection of its own.
+    ///
+    /// # Errors
+    /// Fails if the filter is invalid, if the broker refuses it or the login, or if the client is closed.
+    pub async fn subscribe(&self, filter: impl AsRef<str>) -> Result<Subscription> {
+        self.subscribe_with(filter, Qos::AtLeastOnce).await
+    }
+
+    /// Like [`subscribe`](Self::subscribe), with another maximum QoS.
+    ///
+    /// # Errors
+    /// Fails like [`subscribe`](Self::subscribe).
+    pub async fn subscribe_with(&self, filter: impl AsRef<str>, qos: Qos) -> Result<Subscription> {
+        filter::check(filter.as_ref())?;
+        let subscription = self.add_route(filter.as_ref());
+        subscription.request(qos).await?;
+        Ok(subscription)
+    }
+
+    /// Sends what is queued, disconnects, and ends all subscriptions. A node or client does this when it stops.
+    pub async fn close(&self) {
+        self.begin_to_close();
+        self.0.is_closed.closed().await;
+    }
+
+    pub(crate) fn begin_to_close(&self) {
+        self.0.is_closed.send_replace(true);
+    }
+
+    pub(super) fn endpoint(&self) -> &Endpoint {
+        &self.0.endpoint
+    }
+
+    fn main(&self) -> Arc<Connection> {
+        let main = &mut lock(&self.0.pool).main;
+        // A file that was missing may be there now.
+        main.take_if(|it| it.has_ended());
+        Arc::clone(main.get_or_insert_with(|| self.connect()))
+    }
+
+    fn add_route(&self, filter: &str) -> Subscription {
+        let main = self.main();
+        let extra = &mut lock(&self.0.pool).extra;
+        extra.retain(|it| it.strong_count() > 0);
+        let mut open = std::iter::once(main).chain(extra.iter().filter_map(Weak::upgrade));
+        let connection = open.find(|it| !it.overlaps(filter)).unwrap_or_else(|| {
+            let connection = self.connect();
+            extra.push(Arc::downgrade(&connection));
+            connection
+        });
+        Subscription::new(connection, filter)
+    }
+
+    fn connect(&self) -> Arc<Connection> {
+        Connection::open(Arc::clone(&self.0.endpoint), self.0.is_closed.subscribe())
+    }
+}
+
+impl fmt::Debug for Messaging {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Messaging").finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,223 @@
+//! A consumer that fails over.
+//!
+//! All nodes share one persistent MQTT session for each consumer, and only the leader connects to it. The broker keeps
+//! the messages meanwhile, and repeats those that were not acknowledged. `inbox.rs` manages that connection.
+
+use std::fmt::Display;
+use std::sync::Arc;
+
+use replica::{Action, KeyRange, Transaction};
+
+use super::inbox::Inbox;
+use super::{Message, MessagingError, Output, filter};
+use crate::brokers::setup::{checked, plain_session};
+use crate::error::{Error, Result};
+use crate::handle::node::RaftNode;
+use crate::handle::shared::lock;
+use crate::handle::worker::Worker;
+
+/// How much of a payload the log shows when its handler fails.
+const SHOWN_BYTES: usize = 60;
+
+impl RaftNode {
+    /// Calls `handler` for each message that matches `filters`, whenever this node is the leader.
+    ///
+    /// Call this with the same `name` on every node. Each message that was published with QoS 1 or 2 is handled **at
+    /// least once and in order**, as long as the broker keeps it. It is acknowledged when the handler has returned `Ok`
+    /// and the broker has accepted what the handler published.
+    ///
+    /// ```no_run
+    /// # async fn example(node: raft_over_mqtt::RaftNode) -> Result<(), Box<dyn std::error::Error>> {
+    /// node.consume("alarms", ["sensors/#"], async |message, out| {
+    ///     match message.text().parse::<f64>() {
+    ///         Ok(degrees) if degrees > 90.0 => out.publish("alarms/high", &message.topic).await?,
+    ///         Ok(_) => {}
+    ///         Err(error) => eprintln!("skipping a message on {}: {error}", message.topic),
+    ///     }
+    ///     Ok(())
+    /// })
+    /// .await
+    /// # }
+    /// ```
+    ///
+    /// A planned hand-over waits up to ten seconds for the running handler, and repeats nothing. If the lease ends, the
+    /// handler is dropped at its next `.await`. Possible repeats are marked as [`redelivered`](Message::redelivered).
+    ///
+    /// The broker collects messages from the moment that a leader first subscribes, so a consumer gets no retained
+    /// messages from before. `docs/messaging.md` lists the limits of brokers, above all the length of their queues.
+    ///
+    /// Inside `tokio::spawn`, write `async move |message, out|`. A closure that borrows makes the compiler report that
+    /// "implementation of `Send` is not general enough".
+    ///
+    /// This returns `Ok` when the node is shut down. If it is dropped, and the node has no other work, the node leads
+    /// only if no other can.
+    ///
+    /// # Errors
+    ///
+    /// Returns the handler's error. The node then [gives up the lead](Self::lead#failures), and the next leader gets
+    /// **the same message**. So return `Ok` for a message that no node could handle.
+    ///
+    /// Also fails if the node has several brokers, or if the broker refuses the connection, a filter or a publish.
+    pub async fn consume<E>(
+        &self,
+        name: &str,
+        filters: impl IntoIterator<Item = impl Into<String>>,
+        mut handler: impl AsyncFnMut(Message, Output) -> std::result::Result<(), E>,
+    ) -> std::result::Result<(), E>
+    where
+        E: From<Error> + Display,
+    {
+        let filters = checked_filters(filters.into_iter().map(Into::into).collect())?;
+        let consumer = Consumer::register(self, name)?;
+        let mut inbox = Inbox::new(&consumer, filters);
+        let worker = Worker::begin(self).await.giving_way_at_end();
+        loop {
+            let leadership = match self.leadership().await {
+                Err(Error::Closed) => return Ok(()),
+                leadership => Arc::new(leadership?),
+            };
+            let handling = async {
+                while let Some((message, out)) = inbox.next(&leadership).await? {
+                    let handled = Handled(&consumer, message.clone());
+                    match handler(message, out.clone()).await {
+                        Ok(()) => inbox.acknowledge(),
+                        Err(_) if !out.is_usable() => {}
+                        Err(error) => {
+                            handled.report(&error);
+                            return Err(error);
+                        }
+                    }
+                }
+                Ok(())
+            };
+            let done = worker.run(&leadership, handling).await;
+            inbox.close().await;
+            if let Some(Err(error)) = done {
+                self.report_failure();
+                return Err(error);
+            }
+        }
+    }
+
+    /// Deletes a consumer's session from the broker, **with all messages that it has not handled**.
+    ///
+    /// Stop the consumer on all nodes first, or its leader creates the session again.
+    ///
+    /// # Errors
+    /// Fails if the consumer runs on this node, or if the broker or the leader does not answer.
+    pub async fn remove_consumer(&self, name: &str) -> Result<()> {
+        let consumer = Consumer::register(self, name)?;
+        let forget = Action::Delete(KeyRange::Key(consumer.key().into()));
+        self.kv().transact(Transaction::of([forget])).await?;
+        let (id, timeout) = (consumer.client_id(), self.kv().timeout());
+        let options = self.messaging().endpoint().options().await?;
+        // A clean session replaces the persistent one, and ends with its connection.
+        let (publisher, _events) = plain_session(
+            options,
+            move |_| id.clone(),
+            &[],
+            timeout,
+            Error::TimedOut(timeout),
+        )
+        .await?;
+        publisher.disconnect().await;
+        Ok(())
+    }
+}
+
+/// A consumer's name, which is reserved on its node until this is dropped.
+pub(super) struct Consumer {
+    pub(super) node: RaftNode,
+    name: String,
+}
+
+impl Consumer {
+    fn register(node: &RaftNode, name: &str) -> Result<Consumer> {
+        let name = checked("consumer", name)?.to_string();
+        if node.messaging().endpoint().broker_count() != 1 {
+            return Err(invalid(
+                "a consumer needs exactly one broker, since its session and its messages exist only there",
+            ));
+        }
+        if !lock(&node.shared().consumers).insert(name.clone()) {
+            return Err(invalid(&format!(
+                "the consumer {name:?} is already running on this node"
+            )));
+        }
+        Ok(Consumer {
+            node: node.clone(),
+            name,
+        })
+    }
+
+    /// The same on all nodes, and in all releases. The checksum tells clusters apart.
+    pub(super) fn client_id(&self) -> String {
+        let path = format!("{}/{}", self.node.topic_root(), self.name);
+        let name = self.name.replace(|c: char| !c.is_ascii_alphanumeric(), "-");
+        format!("consumer-{name}-{:08x}", crc32fast::hash(path.as_bytes()))
+    }
+
+    /// The key that lists the filters of the session, separated by NUL. MQTT has no way to ask the broker for them.
+    pub(super) fn key(&self) -> String {
+        format!("{}{}", replica::reserved::CONSUMERS, self.name)
+    }
+
+    pub(super) fn info(&self, text: &str) {
+        self.node.log(format!("consumer {}: {text}", self.name));
+    }
+
+    pub(super) fn warn(&self, text: &str) {
+        let line = format!("consumer {}: {text}", self.name);
+        self.node.messaging().endpoint().log.warn(&line);
+    }
+}
+
+impl Drop for Consumer {
+    fn drop(&mut self) {
+        lock(&self.node.shared().consumers).remove(&self.name);
+    }
+}
+
+/// Names a message in the log if its handler fails or panics.
+struct Handled<'a>(&'a Consumer, Message);
+
+impl Handled<'_> {
+    fn report(&self, error: &dyn Display) {
+        let Message { topic, payload, .. } = &self.1;
+        let start = String::from_utf8_lossy(&payload[..payload.len().min(SHOWN_BYTES)]);
+        self.0.warn(&format!(
+            "the handler failed on the message on {topic:?} ({} bytes, starting with {start:?}): {error}. \
+             The next leader gets it again; to skip such a message, let the handler succeed",
+            payload.len()
+        ));
+    }
+}
+
+impl Drop for Handled<'_> {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            self.report(&"it panicked");
+        }
+    }
+}
+
+/// Sorts the filters, and removes those that another one covers, since a broker may send a copy for each.
+fn checked_filters(mut filters: Vec<String>) -> Result<Vec<String>> {
+    if filters.is_empty() {
+        return Err(invalid("a consumer needs at least one topic filter"));
+    }
+    filters.sort_unstable();
+    let mut kept: Vec<String> = Vec::new();
+    for new in filters {
+        filter::check(&new)?;
+        if !kept.iter().any(|old| filter::covers(old, &new)) {
+            kept.retain(|old| !filter::covers(&new, old));
+            kept.push(new);
+        }
+    }
+    Ok(kept)
+}
+
+fn invalid(why: &str) -> Error {
+    MessagingError::Invalid(why.to_owned()).into()
+}

@@ -1,0 +1,55 @@
+//! The broker for a program's own messages.
+
+use std::sync::OnceLock;
+
+use super::message::MessagingError;
+use crate::brokers::client_id::ClientId;
+use crate::brokers::connection::Mqtt;
+use crate::brokers::setup::random;
+use crate::error::Result;
+use crate::log::Log;
+
+pub(crate) struct Endpoint {
+    mqtt: Mqtt,
+    pub(super) log: Log,
+    /// Whether another connection would end that of the node or client.
+    has_one_connection: OnceLock<bool>,
+}
+
+impl Endpoint {
+    /// If `has_one_connection` is `None`, the broker is asked.
+    pub(crate) fn new(mqtt: Mqtt, log: Log, has_one_connection: Option<bool>) -> Endpoint {
+        let has_one_connection = has_one_connection.map_or_else(OnceLock::new, OnceLock::from);
+        Endpoint {
+            mqtt,
+            log,
+            has_one_connection,
+        }
+    }
+
+    pub(super) fn broker_count(&self) -> usize {
+        self.mqtt.brokers.len() - self.mqtt.nodes().count()
+    }
+
+    /// Returns the options of the first broker, unless connecting to it would disconnect the node or client.
+    pub(super) async fn options(&self) -> Result<mqtt::Options> {
+        let options = self.mqtt.clone().needing_broker()?.first();
+        if self.has_one_connection.get().is_none() && options.has_login() {
+            let answer = mqtt::takes_username_as_client_id(&options).await;
+            self.has_one_connection.get_or_init(|| answer == Some(true));
+        }
+        match self.has_one_connection.get() {
+            Some(true) => Err(MessagingError::OneConnection(options.broker.to_string()).into()),
+            _ => Ok(options),
+        }
+    }
+
+    /// Returns a new client id, with the same prefix as those of the node or client.
+    pub(super) fn client_id(&self) -> Result<String> {
+        let prefix = match &self.mqtt.client_id {
+            Some(ClientId(id)) => id.clone(),
+            None => self.log.node.replace('.', "_"),
+        };
+        Ok(format!("{prefix}-m{:08x}", u32::from_be_bytes(random()?)))
+    }
+}

@@ -1,0 +1,143 @@
+//! Messages, their options and their errors.
+
+use std::borrow::Cow;
+
+use bytes::Bytes;
+use mqtt::ordered::CallError;
+use mqtt::{Incoming, PublishError, Qos};
+
+use crate::error::{Error, ErrorKind};
+
+/// A message from the broker.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Message {
+    /// The topic on which it was published.
+    pub topic: String,
+    /// The payload.
+    pub payload: Bytes,
+    /// The QoS with which it arrived.
+    pub qos: Qos,
+    /// Whether the broker had retained it from before the subscription.
+    pub retained: bool,
+    /// Whether the broker has sent it before, so that this or another node may already have handled it.
+    pub redelivered: bool,
+}
+
+impl Message {
+    /// Returns the payload as text, with invalid UTF-8 replaced by `U+FFFD`.
+    pub fn text(&self) -> Cow<'_, str> {
+        String::from_utf8_lossy(&self.payload)
+    }
+
+    pub(super) fn new(incoming: Incoming) -> Message {
+        Message {
+            topic: incoming.topic,
+            payload: incoming.payload,
+            qos: incoming
+                .packet_id
+                .map_or(Qos::AtMostOnce, |_| Qos::AtLeastOnce),
+            retained: incoming.retained,
+            redelivered: incoming.duplicate,
+        }
+    }
+}
+
+/// How to publish a message. The default is QoS 1, not retained.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PublishOptions {
+    pub(super) qos: Qos,
+    pub(super) retain: bool,
+}
+
+impl Default for PublishOptions {
+    fn default() -> PublishOptions {
+        PublishOptions {
+            qos: Qos::AtLeastOnce,
+            retain: false,
+        }
+    }
+}
+
+impl PublishOptions {
+    /// Sets the QoS. The broker does not acknowledge QoS 0, so such a message can be lost without an error.
+    #[must_use]
+    pub fn qos(self, qos: Qos) -> PublishOptions {
+        PublishOptions { qos, ..self }
+    }
+
+    /// Makes the broker keep the message for later subscribers. An empty payload removes the one that it has kept.
+    #[must_use]
+    pub fn retain(self, retain: bool) -> PublishOptions {
+        PublishOptions { retain, ..self }
+    }
+}
+
+/// The details of [`Error::Messaging`].
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum MessagingError {
+    /// A topic, a filter or a setting is invalid.
+    #[error("{0}")]
+    Invalid(String),
+    /// The message exceeds the limit that the broker has announced.
+    #[error("a message of {size} bytes exceeds the broker's limit of {max}")]
+    TooLarge {
+        /// The size of the packet.
+        size: usize,
+        /// The broker's limit.
+        max: usize,
+    },
+    /// The broker refused a message or a subscription.
+    #[error("the broker refused {topic:?}: {reason}; check its access list and its limits")]
+    Refused {
+        /// The topic or topic filter.
+        topic: String,
+        /// The broker's reason.
+        reason: String,
+    },
+    /// The broker kept disconnecting or stayed silent instead of acknowledging the message on this topic.
+    #[error(
+        "the broker did not acknowledge the message on {0:?}, and may or may not have it: check its access list and its limits"
+    )]
+    Unacknowledged(String),
+    /// The broker allows no connection beside the cluster's.
+    #[error(
+        "messaging needs a connection of its own, but {0} allows only one for each user: turn off Mosquitto's use_username_as_clientid, and do not limit the node to one session"
+    )]
+    OneConnection(String),
+    /// A consumer has lost its connection or the lead. Its handler may return this error without counting as failed.
+    #[error(
+        "the consumer has lost its connection or the lead, so the message will be delivered again"
+    )]
+    Interrupted,
+}
+
+impl MessagingError {
+    pub(crate) fn kind(&self) -> ErrorKind {
+        match self {
+            Self::Invalid(_) => ErrorKind::Invalid,
+            Self::TooLarge { .. } => ErrorKind::TooLarge,
+            Self::Refused { .. } | Self::OneConnection(_) => ErrorKind::Refused,
+            Self::Unacknowledged(_) => ErrorKind::Unknown,
+            Self::Interrupted => ErrorKind::Broker,
+        }
+    }
+}
+
+/// Converts the error of a call on this topic or filter.
+pub(super) fn call_error(error: CallError, topic: &str) -> Error {
+    let topic = topic.to_owned();
+    Error::Messaging(match error {
+        CallError::Closed => return Error::Closed,
+        CallError::Refused(reason)
+        | CallError::Publish(PublishError::Refused { detail: reason }) => {
+            MessagingError::Refused { topic, reason }
+        }
+        CallError::Publish(PublishError::Unanswered) => MessagingError::Unacknowledged(topic),
+        CallError::Publish(PublishError::TooLarge { size, max }) => {
+            MessagingError::TooLarge { size, max }
+        }
+        error => MessagingError::Invalid(error.to_string()),
+    })
+}

@@ -1,0 +1,101 @@
+//! What a consumer's handler publishes with.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
+
+use bytes::Bytes;
+use mqtt::{PublishError, Publisher};
+use tokio::sync::Mutex;
+
+use super::message::{MessagingError, PublishOptions, call_error};
+use crate::error::Result;
+use crate::handle::leadership::Leadership;
+
+/// Publishes for the handler of [`RaftNode::consume`](crate::RaftNode::consume).
+///
+/// It uses the consumer's connection, which the broker closes when the next leader connects. A former leader's message
+/// therefore never follows one of its successor.
+#[derive(Clone, Debug)]
+pub struct Output(Arc<Inner>);
+
+#[derive(Debug)]
+struct Inner {
+    publisher: Publisher,
+    /// Weak, so that an `Output` which the program keeps does not delay a hand-over.
+    leadership: Weak<Leadership>,
+    token: raft::LeadershipToken,
+    /// Stays set even if the lease is renewed, because a handler may have ignored the error of a publish.
+    is_interrupted: AtomicBool,
+    /// Keeps concurrent publishes in order while they wait for room.
+    turn: Mutex<()>,
+}
+
+impl Output {
+    /// Publishes a message with QoS 1.
+    ///
+    /// This returns once the message is queued. The message that is being handled is acknowledged only when the broker
+    /// has accepted this one. If the broker refuses it, `consume` fails.
+    ///
+    /// # Errors
+    /// Fails if the topic is invalid or the message is too large, and with [`MessagingError::Interrupted`] once the
+    /// connection or the lead is lost. Do not retry: return the error, and the handler gets the message again.
+    pub async fn publish(&self, topic: impl AsRef<str>, payload: impl AsRef<[u8]>) -> Result<()> {
+        self.publish_with(topic, payload, PublishOptions::default())
+            .await
+    }
+
+    /// Like [`publish`](Self::publish), for QoS 0 or a retained message.
+    ///
+    /// # Errors
+    /// Fails like [`publish`](Self::publish).
+    pub async fn publish_with(
+        &self,
+        topic: impl AsRef<str>,
+        payload: impl AsRef<[u8]>,
+        options: PublishOptions,
+    ) -> Result<()> {
+        let (topic, payload) = (topic.as_ref(), Bytes::copy_from_slice(payload.as_ref()));
+        let (publisher, _turn) = (self.publisher(), self.0.turn.lock().await);
+        while self.is_usable() {
+            match publisher.publish(topic, payload.clone(), options.qos, options.retain) {
+                Err(PublishError::Full) => publisher.room().await,
+                Err(PublishError::Disconnected) => break,
+                done => return done.map_err(|error| call_error(error.into(), topic)),
+            }
+        }
+        Err(MessagingError::Interrupted.into())
+    }
+
+    /// Returns the leader's [fencing token](Leadership::token), for a database or device that the handler changes.
+    pub fn token(&self) -> raft::LeadershipToken {
+        self.0.token
+    }
+
+    pub(super) fn new(publisher: Publisher, leadership: &Arc<Leadership>) -> Output {
+        Output(Arc::new(Inner {
+            publisher,
+            leadership: Arc::downgrade(leadership),
+            token: leadership.token(),
+            is_interrupted: AtomicBool::new(false),
+            turn: Mutex::new(()),
+        }))
+    }
+
+    pub(super) fn publisher(&self) -> &Publisher {
+        &self.0.publisher
+    }
+
+    /// Whether the connection is up and the lease holds. Call it only after the CONNACK.
+    ///
+    /// A node that was frozen may take the session back from its successor. But if the lease still holds after the
+    /// CONNACK, any successor connects later, and thereby closes this connection.
+    pub(super) fn is_usable(&self) -> bool {
+        let leads = self.0.leadership.upgrade().is_some_and(|it| it.is_held());
+        let is_usable = leads && self.publisher().epoch().is_some();
+        !self
+            .0
+            .is_interrupted
+            .fetch_or(!is_usable, Ordering::Relaxed)
+            && is_usable
+    }
+}

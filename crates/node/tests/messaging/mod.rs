@@ -1,0 +1,6 @@
+//! Tests publishing, subscribing and consumers.
+
+mod client;
+mod consumer;
+mod faults;
+mod plant;

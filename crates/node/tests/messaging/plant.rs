@@ -1,0 +1,220 @@
+//! The parts of the test in `faults.rs`: forwarding processes, their cables, and a collector.
+
+use std::collections::HashSet;
+use std::io::Write;
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use mqtt::{Event, Options, Persistence, Qos, SessionSetup};
+use raft_over_mqtt::{RaftNode, Version};
+use testkit::{Process, wait_for_answer, wait_for_async};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::{mpsc, watch};
+
+use crate::common::mqtt;
+
+/// Holds `BROKER VERSION NUMBER` in a process that is to be a forwarder.
+const ARGUMENTS: &str = "MQRAFT_TEST_FORWARDER";
+
+/// The messages of each round, which fit into Mosquitto's default queue.
+pub(super) const ROUND: u64 = 500;
+
+/// The message of each round that takes long to handle.
+pub(super) const SLOW: u64 = 200;
+
+pub(super) const DEADLINE: Duration = Duration::from_secs(120);
+
+#[test]
+#[ignore = "a process of the tests in faults.rs"]
+fn process() {
+    let Ok(arguments) = std::env::var(ARGUMENTS) else {
+        return;
+    };
+    let [broker, version, machine] = arguments.split(' ').collect::<Vec<_>>()[..] else {
+        panic!("{ARGUMENTS} holds three words");
+    };
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    let settings = mqtt(broker).version(version.parse().unwrap());
+    let node = RaftNode::elect(settings, format!("gw-{machine}")).unwrap();
+    let node = runtime
+        .block_on(node.log_function(|line| eprintln!("{line}")).start())
+        .unwrap();
+    let forwarder = runtime.spawn(forward(node.clone(), machine.to_owned()));
+    for order in std::io::stdin().lines().map(Result::unwrap) {
+        assert!(
+            runtime.block_on(wait_for_answer(DEADLINE, async || match &*order {
+                "hand over" => node.transfer(None).await.is_ok(),
+                _ => is_whole(&node).await,
+            }))
+        );
+        println!("done");
+    }
+    runtime.block_on(node.shutdown()).unwrap();
+    runtime.block_on(forwarder).unwrap();
+}
+
+async fn forward(node: RaftNode, machine: String) {
+    let mut serial = 0;
+    let consuming = node.consume("test", ["in"], async move |message, out| {
+        // Stands for work, so that a fault strikes between receiving and publishing.
+        let is_slow = message.text().parse::<u64>().unwrap() % ROUND == SLOW;
+        tokio::time::sleep(Duration::from_micros(if is_slow { 200_000 } else { 100 })).await;
+        serial += 1;
+        let (number, marked) = (message.text(), u8::from(message.redelivered));
+        out.publish(
+            "out",
+            format!("{number} {machine} {} {marked} {serial}", out.token()),
+        )
+        .await
+    });
+    consuming.await.unwrap();
+}
+
+async fn is_whole(node: &RaftNode) -> bool {
+    let members = node
+        .members()
+        .await
+        .map(|it| it.members)
+        .unwrap_or_default();
+    members
+        .iter()
+        .filter(|it| it.voter && it.heard && it.caught_up)
+        .count()
+        == 3
+        && matches!(node.get("_/consumer/test").await, Ok(Some(_)))
+}
+
+pub(super) fn start_forwarder(
+    cable: &Cable,
+    version: Version,
+    machine: usize,
+    home: &Path,
+) -> Process {
+    let mut command = Command::new(std::env::current_exe().unwrap());
+    command
+        .args([
+            "--exact",
+            "messaging::plant::process",
+            "--ignored",
+            "--nocapture",
+        ])
+        .env(ARGUMENTS, format!("{} {version:?} {machine}", cable.url))
+        .env("XDG_STATE_HOME", home);
+    Process::start_with(command, |it| it.stdin(Stdio::piped()))
+}
+
+pub(super) async fn order(process: &mut Process, order: &str) {
+    let count = |process: &Process| process.stdout().matches("done").count();
+    let before = count(process);
+    writeln!(process.child.stdin.as_ref().unwrap(), "{order}").unwrap();
+    assert!(
+        wait_for_async(DEADLINE, || count(process) > before).await,
+        "{order}: {}",
+        process.log()
+    );
+}
+
+/// A relay that holds all bytes while it is cut, and delivers them late.
+pub(super) struct Cable {
+    url: String,
+    pub(super) is_cut: watch::Sender<bool>,
+    /// A change closes all connections.
+    pub(super) resets: watch::Sender<()>,
+}
+
+impl Cable {
+    pub(super) async fn to(port: u16) -> Cable {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let cable = Cable {
+            url: format!("mqtt://{}", listener.local_addr().unwrap()),
+            is_cut: watch::Sender::new(false),
+            resets: watch::Sender::new(()),
+        };
+        let (is_cut, resets) = (cable.is_cut.clone(), cable.resets.clone());
+        tokio::spawn(async move {
+            while let Ok((client, _)) = listener.accept().await {
+                tokio::spawn(relay(client, port, is_cut.subscribe(), resets.subscribe()));
+            }
+        });
+        cable
+    }
+}
+
+async fn relay(
+    mut client: TcpStream,
+    port: u16,
+    mut is_cut: watch::Receiver<bool>,
+    mut resets: watch::Receiver<()>,
+) {
+    let mut copying = std::pin::pin!(async {
+        let mut broker = TcpStream::connect(("127.0.0.1", port)).await?;
+        client.set_nodelay(true).and(broker.set_nodelay(true))?;
+        tokio::io::copy_bidirectional(&mut client, &mut broker).await
+    });
+    loop {
+        let is_open = !*is_cut.borrow_and_update();
+        tokio::select! {
+            Ok(()) = is_cut.changed() => {}
+            _ = resets.changed() => return,
+            _ = &mut copying, if is_open => return,
+        }
+    }
+}
+
+/// One publish of a forwarder.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Forwarded {
+    pub(super) number: u64,
+    pub(super) machine: usize,
+    pub(super) token: u64,
+    pub(super) is_marked: bool,
+}
+
+/// Reports each publish on `out` once, in the broker's order, and across its restarts.
+pub(super) async fn collect(
+    url: String,
+    version: Version,
+    reports: mpsc::UnboundedSender<Forwarded>,
+    is_subscribed: watch::Sender<bool>,
+) {
+    let mut options = Options::new(url.parse().unwrap());
+    (options.version, options.inbound_queue) = (version, usize::MAX);
+    (options.keep_alive, options.backoff_max) = (DEADLINE, options.backoff_min);
+    options.persistence = Some(Persistence {
+        expiry: 10 * DEADLINE,
+        max_incoming: 1_024,
+    });
+    let mut seen = HashSet::new();
+    loop {
+        let (publisher, mut events) = mqtt::connect(options.clone(), |_| {
+            SessionSetup::without_will("collector", Vec::new())
+        })
+        .unwrap();
+        publisher
+            .subscribe([("out".to_owned(), Qos::AtLeastOnce)])
+            .unwrap();
+        while let Some(event) = events.next().await {
+            if let Event::Subscribed { .. } = event {
+                is_subscribed.send_replace(true);
+            }
+            let Event::Message(message) = event else {
+                continue;
+            };
+            publisher.acknowledge(message.packet_id.unwrap());
+            let words: Vec<u64> = str::from_utf8(&message.payload)
+                .unwrap()
+                .split(' ')
+                .map(|it| it.parse().unwrap())
+                .collect();
+            if seen.insert(message.payload) {
+                let _ = reports.send(Forwarded {
+                    number: words[0],
+                    machine: words[1] as usize,
+                    token: words[2],
+                    is_marked: words[3] == 1,
+                });
+            }
+        }
+    }
+}

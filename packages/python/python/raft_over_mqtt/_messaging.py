@@ -1,0 +1,144 @@
+"""Subscriptions, and the loop that passes a consumer's messages to its handler."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import inspect
+from collections import deque
+from collections.abc import AsyncIterator, Callable
+from dataclasses import dataclass
+from typing import Any
+
+from ._bridge import Asked, Bridge
+
+
+@dataclass(frozen=True)
+class Message:
+    """A message from the broker."""
+
+    topic: str
+    payload: bytes
+    qos: int
+    #: Whether the broker had retained it from before the subscription.
+    retained: bool
+    #: Whether this or another node may already have handled it.
+    redelivered: bool
+
+
+class _Receiver:
+    """A native subscription or consumer. Its request outlives a cancelled wait, so that no answer is lost."""
+
+    def __init__(self, way: Bridge, handle: int) -> None:
+        self._way = way
+        self._handle = handle
+        self._asked: Asked | None = None
+
+    def _pending(self) -> asyncio.Future[Any]:
+        self._asked = self._asked or self._way.begin("receive", on=self._handle)
+        return self._asked.answer
+
+    async def _receive(self) -> Any:
+        """Return the next answer, or `None` once this is closed."""
+        while not (answer := self._pending()).done():
+            await asyncio.wait([answer])
+        if answer.cancelled():
+            return None
+        self._asked = None
+        return answer.result()
+
+    async def _close(self) -> None:
+        if self._asked is not None:
+            self._way.give_up(self._asked)
+            self._asked.answer.cancel()
+        self._asked = Asked(0, asyncio.get_running_loop().create_future())
+        self._asked.answer.cancel()
+        await self._way.ask("release", on=self._handle)
+
+    def __del__(self) -> None:
+        # A forked process has no native part.
+        with contextlib.suppress(RuntimeError):
+            if self._asked is not None:
+                self._way.drop(self._asked)
+            self._way.engine.close(self._handle)
+
+
+class Subscription(_Receiver, AsyncIterator[Message]):
+    """The messages that match one filter: `async for message in subscription`."""
+
+    def __init__(self, way: Bridge, handle: int) -> None:
+        """Wrap a native subscription."""
+        super().__init__(way, handle)
+        self._messages: deque[Message] = deque()
+
+    async def __anext__(self) -> Message:
+        """Wait for the next message. Cancelling the wait loses none."""
+        if not self._messages:
+            self._messages.extend(Message(**message) for message in await self._receive() or ())
+        if not self._messages:
+            raise StopAsyncIteration
+        return self._messages.popleft()
+
+    async def unsubscribe(self) -> None:
+        """End the subscription, and any loop over it. This also happens when it is garbage collected."""
+        self._messages.clear()
+        await self._close()
+
+
+class Output:
+    """The second argument of a consumer's handler. It works until the handler ends."""
+
+    def __init__(self, way: Bridge, consumer: int, event: dict[str, Any]) -> None:
+        """Wrap a delivery of a native consumer."""
+        self._way = way
+        self._delivery = {"on": consumer, "delivery": event["delivery"]}
+        #: The leader's fencing token.
+        self.token: int = event["token"]
+
+    async def publish(self, topic: str, payload: str | bytes, *, qos: int = 1, retain: bool = False) -> None:
+        """Queue a message. The one that is being handled is acknowledged only when the broker has accepted this one."""
+        await self._way.ask("publish", topic=topic, payload=payload, qos=qos, retain=retain, **self._delivery)
+
+
+class Consumer(_Receiver):
+    """The deliveries of a native consumer."""
+
+    _error: BaseException | None = None
+
+    async def next(self) -> tuple[Message, Output] | None:
+        """Wait for a message, or for the node to stop. Raises the handler's error if that has ended the consumer."""
+        try:
+            while (event := await self._receive()) is not None:
+                if "delivery" in event:
+                    return Message(**event["message"]), Output(self._way, self._handle, event)
+                self._error = None
+            return None
+        except Exception:
+            if self._error is None:
+                raise
+        raise self._error
+
+    async def report(self, out: Output, error: BaseException | None) -> None:
+        """Report how the handler has ended."""
+        self._error = error
+        await self._way.ask("handled", error=None if error is None else repr(error), **out._delivery)
+
+    async def run(self, handler: Callable[[Message, Output], object]) -> None:
+        """Run `handler` for each message. An event that comes meanwhile means that the lead was lost."""
+        try:
+            while delivery := await self.next():
+                task = asyncio.create_task(_call(handler, *delivery))
+                try:
+                    await asyncio.wait([task, self._pending()], return_when=asyncio.FIRST_COMPLETED)
+                finally:
+                    if task.cancel():
+                        await asyncio.wait([task])
+                error = RuntimeError("the handler was cancelled") if task.cancelled() else task.exception()
+                await self.report(delivery[1], error)
+        finally:
+            await self._close()
+
+
+async def _call(handler: Callable[[Message, Output], object], message: Message, out: Output) -> None:
+    if inspect.isawaitable(result := handler(message, out)):
+        await result
