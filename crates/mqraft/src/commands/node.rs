@@ -24,6 +24,10 @@ pub(crate) struct NodeArgs {
     /// Shuts down when stdin ends, so that a child process never outlives its parent.
     #[arg(long, hide = true)]
     until_stdin_closes: bool,
+    /// Runs the consumer of `mqraft demo`.
+    #[cfg(feature = "demo")]
+    #[arg(long, hide = true)]
+    forward_readings: bool,
 }
 
 impl NodeArgs {
@@ -38,6 +42,10 @@ impl NodeArgs {
         let mut ending = Ending::new(self.until_stdin_closes, reloads)?;
         let cluster = settings.connection.cluster.clone();
         let running = Running::start(settings, witness).await?;
+        #[cfg(feature = "demo")]
+        if self.forward_readings {
+            tokio::spawn(super::demo::sensor::forward(running.node.clone()));
+        }
         systemd::ready(Some(running.node.clone()));
         tokio::spawn(systemd::follow(running.node.watch_status(), cluster));
         if context.format == Format::Json {

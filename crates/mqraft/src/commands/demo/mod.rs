@@ -7,6 +7,7 @@
 mod args;
 mod cable;
 mod counter;
+pub(super) mod sensor;
 mod stage;
 mod view;
 
@@ -67,11 +68,13 @@ impl DemoArgs {
         stage.heading("Nodes come and go, and the one with the best (lowest) metric leads.");
         stage.settle().await?;
         if self.can_lose_a_node() {
+            let readings = stage.start_sensor().await?;
             let after = self.kill_leader_after;
             stage
                 .watch(after.map_or(BEFORE_THE_KILL, |span| span.0))
                 .await?;
             stage.kill_leader().await?;
+            stage.count_readings(readings).await?;
             stage.settle().await?;
         }
         Ok(())

@@ -25,6 +25,7 @@ use tokio::sync::{Mutex, OwnedMutexGuard, mpsc, watch};
 use super::args::DemoArgs;
 use super::cable::Cable;
 use super::counter::Counter;
+use super::sensor::{self, Readings};
 use super::view::View;
 use crate::exit::{Exit, Failure};
 use crate::local::{Cluster, News, Node, kill_all};
@@ -43,7 +44,8 @@ const WRITE_INTERVAL: Duration = Duration::from_millis(200);
 const FRAME: Duration = Duration::from_millis(100);
 
 /// A better metric takes the lead sooner than by default, to keep the demo short.
-const NODE_FLAGS: [&str; 3] = [
+const NODE_FLAGS: [&str; 4] = [
+    "--forward-readings",
     "--insecure",
     "--transfer-after=1s",
     "--transfer-tenure=500ms",
@@ -179,6 +181,32 @@ impl Stage {
         })
         .await?;
         self.view.snapshot(&self.nodes, &self.counter);
+        Ok(())
+    }
+
+    /// Starts the sensor, and waits until the leader forwards its readings.
+    pub(super) async fn start_sensor(&mut self) -> Result<watch::Receiver<Readings>, Failure> {
+        let readings = sensor::start(self.client.messaging()).await?;
+        self.until("no message was forwarded", |_| readings.borrow().sent > 0)
+            .await?;
+        self.view
+            .say("a sensor publishes 50 messages a second, and the leader forwards them");
+        Ok(readings)
+    }
+
+    /// Waits until every reading so far was forwarded, and stops the sensor.
+    pub(super) async fn count_readings(
+        &mut self,
+        readings: watch::Receiver<Readings>,
+    ) -> Result<(), Failure> {
+        let sent = readings.borrow().sent;
+        let forwarded = || readings.borrow().forwarded.range(1..=sent).count();
+        self.until("not all messages were forwarded", |_| forwarded() == sent)
+            .await?;
+        self.view.say(&format!(
+            "{} of {sent} messages were forwarded: the kill lost none",
+            forwarded()
+        ));
         Ok(())
     }
 

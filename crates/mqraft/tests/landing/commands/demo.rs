@@ -65,6 +65,14 @@ fn the_best_metric_leads_the_service_moves_and_ctrl_c_leaves_nothing() {
         "kill -9",
     ];
     expect_in_order(&demo, &story);
+    expect_in_order(
+        &demo,
+        &[
+            "a sensor publishes",
+            "gw-1 was killed",
+            "the kill lost none",
+        ],
+    );
     expect_in_order(&demo, &["first commit:", "exclusive leader:"]);
     expect_in_order(
         &demo,
