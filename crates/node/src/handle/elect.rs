@@ -79,8 +79,8 @@ impl RaftNode {
 
     /// Continues without the nodes that this one is waiting for, and returns once keys can be read again.
     ///
-    /// Call this on one node, when you know that the others are off. It works for nodes of [`elect`](RaftNode::elect) and
-    /// of a pair, and changes nothing while the cluster has a leader.
+    /// Call this when you know that the missing nodes are off. It works for nodes of [`elect`](RaftNode::elect) and of a
+    /// pair, and changes nothing while the cluster has a leader. Of the online members, that with the newest writes leads.
     ///
     /// **Writes that only the missing nodes have are lost, and a node without data starts an empty cluster.** When nodes
     /// of `elect` return to a cluster that has continued without them, they save their state as `set-aside-N.snapshot` in
@@ -90,7 +90,7 @@ impl RaftNode {
     /// # Errors
     ///
     /// [`Error::TimedOut`] if there is still no leader after three request timeouts, as when this node has no data and
-    /// a running one has, or had not finished joining. [`Error::NotYet`] while another cluster that takes precedence is online.
+    /// a running one has. [`Error::NotYet`] while another cluster that takes precedence is online.
     pub async fn take_over(&self) -> Result<()> {
         let limit = self.kv().timeout().saturating_mul(TAKE_OVER_TIMEOUTS);
         let (deadline, kv) = (

@@ -28,6 +28,7 @@ mod pair;
 mod serve;
 mod split_brain;
 mod status;
+mod survivors;
 mod wall_clock;
 
 use raft::{ClientId, Durable, Lease, NodeKey, Raft, Time};
@@ -143,6 +144,7 @@ pub struct Replica {
     preference: Preference,
     /// The lease as it stood when a session last ended.
     lease_at_cut_off: Option<Lease>,
+    survivors: Option<survivors::Survivors>,
     transfers: Transfers,
     hand_over: HandOverState,
     pace: Pace,
@@ -298,6 +300,7 @@ impl Replica {
             voter_reports: VoterReports::default(),
             preference: Preference::new(metric),
             lease_at_cut_off: None,
+            survivors: None,
             transfers: Transfers::new(relinquish_timeout),
             hand_over: HandOverState::new(hand_over, follows_clear_changes),
             pace: Pace::new(failover, fixes_lease),

@@ -180,14 +180,6 @@ impl Replica {
                 self.lobby.evidence = Evidence::default();
                 return;
             }
-            if let Some(Trouble::NoQuorum { missing, .. }) = self.no_quorum()
-                && !self.situation().is_free_of_keys()
-            {
-                return self.take_over(PairEvent::GoesAlone {
-                    peer: missing.join(", "),
-                    by: None,
-                });
-            }
         }
         let (incarnation, term) = (self.endpoint.incarnation.0, self.term());
         self.on_take_over(TakeOver { incarnation, term });
@@ -240,6 +232,21 @@ impl Replica {
 
     pub(super) fn on_take_over(&mut self, order: TakeOver) {
         let outage = self.no_quorum();
+        let is_meant =
+            order.incarnation == self.endpoint.incarnation.0 && order.term == self.term();
+        if is_meant && outage.is_some() && self.split_brain.refounds() && self.reaches_broker() {
+            if !self.is_best_survivor() {
+                return;
+            }
+            if let Some(Trouble::NoQuorum { missing, .. }) = &outage
+                && !self.situation().is_free_of_keys()
+            {
+                return self.take_over(PairEvent::GoesAlone {
+                    peer: missing.join(", "),
+                    by: None,
+                });
+            }
+        }
         self.with_pair(|pair, node, _| pair.on_order(node, order, outage.as_ref()));
     }
 

@@ -213,7 +213,14 @@ impl SplitBrain {
 
     /// The answer to a request for user keys, if they belong to another cluster.
     pub(crate) fn refusal_of_keys(&self, node: &Situation<'_>) -> Option<Answer> {
-        if self.superior().is_some() {
+        // The first hello of another history lacks the floor of tokens, which tells whether it has taken over.
+        let is_unranked = |(_, it): (_, &ForeignClusterState)| {
+            it.is_fork && it.report.pair.is_some() && it.report.token_floor.is_none()
+        };
+        let may_have_lost = node.rejoins
+            && node.pair_token_floor().is_some()
+            && self.others.leaders().any(is_unranked);
+        if self.superior().is_some() || may_have_lost {
             return Some(self.not_while_contested());
         }
         // That cluster may have no leader yet. A first key here would let this one outrank it.

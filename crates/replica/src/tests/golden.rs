@@ -1050,6 +1050,7 @@ fn frames_about_other_clusters() {
             token_floor: None,
             pair: None,
             pairings: None,
+            log_end: None,
             lacks: None,
             forked_from: Some([9; 16].into()),
         }));

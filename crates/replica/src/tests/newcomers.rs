@@ -202,6 +202,52 @@ fn a_take_over_ends_the_wait_and_all_watches_and_the_others_rejoin() {
 }
 
 #[test]
+fn a_take_over_loses_only_the_writes_of_the_missing_nodes_wherever_it_is_ordered() {
+    let (names, online, last) = (&NAMES[..5], &NAMES[..3], NAMES[4]);
+    for callers in [&online[..1], online] {
+        let mut fleet = Fleet::with_a_key(names);
+        for who in names {
+            fleet.put(who, who).unwrap();
+            fleet.world.step(&name(who), vec![Input::Leave]);
+            fleet.run(2);
+            fleet.world.kill(who);
+        }
+        fleet.restart_all(online);
+        fleet.assert_waits(online[0]);
+        for _ in 0..8 {
+            for who in callers {
+                fleet.world.step(&name(who), vec![Input::TakeOver]);
+            }
+            fleet.run(1);
+        }
+        for key in online {
+            assert_eq!(
+                fleet.has(online[0], key),
+                Ok(true),
+                "{key}: {}",
+                fleet.describe()
+            );
+        }
+        // The last node returns as the only voter of the history that has lost.
+        fleet.world.restart(last);
+        let late = fleet
+            .world
+            .submit(last, Operation::Write(Write::put("late", "x")), 5 * SECOND);
+        let is_acknowledged = (0..5_000).any(|_| {
+            fleet.world.run(SECOND / 1_000);
+            matches!(fleet.world.answer(last, late), Some(Ok(_)))
+        });
+        fleet.run(15);
+        assert_eq!(
+            fleet.has(last, "late"),
+            Ok(is_acknowledged),
+            "{}",
+            fleet.describe()
+        );
+    }
+}
+
+#[test]
 fn a_take_over_by_an_empty_node_starts_a_new_cluster() {
     let mut fleet = Fleet::with_a_key(&["c"]);
     fleet.world.kill("c");

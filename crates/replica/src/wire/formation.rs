@@ -118,6 +118,9 @@ pub(crate) struct Report {
     /// In an answer: the committed entry of the question, if the sender's log ends before it.
     #[n(19)]
     pub(crate) lacks: Option<Index>,
+    /// The end of the sender's log, if it has keys and no leader, and a program could let it take over.
+    #[n(20)]
+    pub(crate) log_end: Option<raft::LogPosition>,
 }
 
 /// The part of a report by which a node with `--take-over-after` learns that its peer has not taken over.

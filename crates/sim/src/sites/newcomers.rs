@@ -128,34 +128,17 @@ impl World {
         self.sites.take_overs.has_happened = true;
         // The call may clear the broker's record of tokens.
         self.sites.elections.has_forgotten = true;
-        // The call times out on a node that has copied the keys but never became a member.
-        let members = nodes
-            .iter()
-            .copied()
-            .filter(|host| self.is_own_member(*host));
-        let member = members.max_by_key(|host| keys_on(&self.hosts[*host].disk, false).len());
-        let instead = member.filter(|_| !self.is_own_member(best));
-        assert!(
-            self.takes_over(best) || instead.is_some_and(|host| self.takes_over(host)),
-            "{checker}: no node leads after a take-over by host {best}"
-        );
-        self.run_until(self.now + SETTLING);
-        self.happened("a program takes over");
-    }
-
-    fn is_own_member(&self, host: usize) -> bool {
-        let raft = self.hosts[host].replica().and_then(|it| it.raft());
-        raft.is_some_and(|raft| raft.configuration().is_member(raft.me()))
-    }
-
-    /// Repeats the order as the library does, and returns whether some node leads in time.
-    fn takes_over(&mut self, host: usize) -> bool {
         let until = self.now + SETTLING;
-        while self.claimants().is_empty() && self.now < until {
-            self.arrive(host, Input::TakeOver);
+        while self.claimants().is_empty() {
+            assert!(
+                self.now < until,
+                "{checker}: no node leads after a take-over by host {best}"
+            );
+            self.arrive(best, Input::TakeOver);
             self.run_until(self.now + SECOND);
         }
-        !self.claimants().is_empty()
+        self.run_until(self.now + SETTLING);
+        self.happened("a program takes over");
     }
 
     fn check_keys_are_kept(&self) {

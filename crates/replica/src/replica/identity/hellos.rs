@@ -20,6 +20,7 @@ impl Replica {
         let report = self.raft.is_some().then(|| Report {
             awaited: node.awaited_voters(name, key, self.leader().as_ref()),
             pair: self.ask_pair(|pair, node| Some(pair.report(node, question.then_some(self.now)))),
+            log_end: self.log_end_as_survivor(),
             ..self.split_brain.report(&node, key)
         });
         Hello {
@@ -40,6 +41,7 @@ impl Replica {
         let has_keys = hello.standing.is_some_and(|it| !it.is_free_of_keys);
         let is_foreign = hello.is_foreign_to(self.lobby.formation());
         self.lobby.evidence.on_hello(from, has_keys && !is_foreign);
+        self.note_survivor(from, process, &hello);
         self.on_peer_hello(from, key, &hello);
         let pair = hello.report.as_ref().and_then(|report| report.pair);
         let asked_at = pair.and_then(|pair| pair.asked_at).map(Time);

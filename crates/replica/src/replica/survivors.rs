@@ -1,0 +1,123 @@
+//! Chooses which of the online nodes takes over, so that only the missing nodes' writes are lost.
+//!
+//! A program may order a take-over on any node, or on all. That node asks the others where their logs end, and passes
+//! the order to the one with the newest log. The program repeats its order until there is a leader, so this needs no timer.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use raft::{LogPosition, NodeKey, Time};
+
+use crate::channel::keys::Incarnation;
+use crate::name::Name;
+use crate::presence::OBSERVER;
+use crate::replica::Replica;
+use crate::wire::{Body, Hello, TakeOver};
+
+/// How long an online node may take to answer, and the same in commit times. Answers count for twice as long.
+const ANSWER_TIME: Duration = Duration::from_secs(3);
+const ANSWER_COMMITS: u32 = 6;
+
+/// One round of questions.
+pub(super) struct Survivors {
+    asked_at: Time,
+    /// `None` for a node that cannot take over.
+    answers: BTreeMap<NodeKey, Option<Survivor>>,
+    has_leader: bool,
+}
+
+struct Survivor {
+    name: Name,
+    log_end: LogPosition,
+    order: TakeOver,
+}
+
+impl Replica {
+    /// The end of this node's log, if it has keys and could take over.
+    pub(super) fn log_end_as_survivor(&self) -> Option<LogPosition> {
+        let raft = self.raft.as_ref()?;
+        let could = self.split_brain.refounds()
+            && !self.is_led()
+            && !self.witness
+            && raft.configuration().is_member(raft.me())
+            && !self.situation().is_free_of_keys();
+        could.then(|| raft.last())
+    }
+
+    pub(super) fn note_survivor(
+        &mut self,
+        name: &Name,
+        (key, incarnation): (NodeKey, Incarnation),
+        hello: &Hello,
+    ) {
+        let Some(round) = &mut self.survivors else {
+            return;
+        };
+        let report = hello
+            .report
+            .as_ref()
+            .filter(|_| !hello.is_foreign_to(self.lobby.formation()));
+        round.has_leader |= report.is_some_and(|it| it.leads);
+        let survivor = report.and_then(|report| {
+            let order = TakeOver {
+                incarnation: incarnation.0,
+                term: report.term,
+            };
+            Some(Survivor {
+                name: name.clone(),
+                log_end: report.log_end?,
+                order,
+            })
+        });
+        if self.presence.get(name).is_some_and(|node| node.key == key) {
+            round.answers.insert(key, survivor);
+        }
+    }
+
+    /// Returns whether this node is the one to take over. If not, it asks the others or passes the order on.
+    pub(super) fn is_best_survivor(&mut self) -> bool {
+        let (now, limit) = (self.now, self.time_limit(ANSWER_TIME, ANSWER_COMMITS));
+        let round = self
+            .survivors
+            .take()
+            .filter(|it| now.since(it.asked_at) < 2 * limit);
+        let round = round.unwrap_or(Survivors {
+            asked_at: now,
+            answers: BTreeMap::new(),
+            has_leader: false,
+        });
+        let online = self
+            .presence
+            .active()
+            .filter(|node| node.role != OBSERVER && node.key != self.endpoint.key);
+        let silent: Vec<(Name, NodeKey)> = online
+            .filter(|node| {
+                !round.answers.contains_key(&node.key) && now.since(round.asked_at) < limit
+            })
+            .map(|node| (node.name.clone(), node.key))
+            .collect();
+        silent
+            .iter()
+            .for_each(|(name, key)| self.send_hello(name, *key, true));
+
+        let rank = |end: LogPosition, key: NodeKey| (end.term, end.index, key);
+        let own = self
+            .log_end_as_survivor()
+            .map(|end| rank(end, self.endpoint.key));
+        let others = round
+            .answers
+            .iter()
+            .filter_map(|(key, it)| Some((rank(it.as_ref()?.log_end, *key), it.as_ref()?)));
+        let better = others
+            .filter(|(rank, _)| Some(*rank) > own)
+            .max_by_key(|(rank, _)| *rank);
+        let is_due = silent.is_empty() && !round.has_leader;
+        if let Some((_, best)) = better.filter(|_| is_due) {
+            self.endpoint
+                .send_in_lobby(&best.name, &Body::TakeOver(best.order));
+        }
+        let is_best = is_due && better.is_none();
+        self.survivors = Some(round);
+        is_best
+    }
+}
