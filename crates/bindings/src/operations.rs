@@ -68,6 +68,9 @@ pub(crate) async fn carry_out(
             let (mqtt, prefix, cluster, keys) = options.client()?;
             let client = Client::connect(mqtt, &prefix, &cluster, keys, options.request_timeout());
             let client = client.await?;
+            client
+                .messaging()
+                .set_stderr_warnings(options.stderr_warnings != Some(false));
             let stall = Stall::watch(heart, options.stall_timeout());
             return made(Handle::cluster(client, None, stall));
         }

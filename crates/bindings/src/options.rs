@@ -127,9 +127,8 @@ macro_rules! derive_options {
             stall_timeout: Option<SwitchOr<Millis>>,
             /// Whether to pass on the node's log lines; by default they are.
             pub(crate) log: Option<bool>,
-            /// The package prints warnings itself, through its language's console or logging. Only the type is checked here.
-            #[serde(rename = "stderrWarnings")]
-            _stderr_warnings: Option<bool>,
+            /// The package prints warnings itself, through its language's console or logging. Only a client's messaging does not.
+            pub(crate) stderr_warnings: Option<bool>,
         }
 
         impl Options {

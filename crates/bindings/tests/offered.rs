@@ -266,6 +266,7 @@ messaging/client.rs   publish         publish
 messaging/client.rs   publish_with    retain
 messaging/client.rs   subscribe       subscribe
 messaging/client.rs   subscribe_with  qos
+messaging/client.rs   set_stderr_warnings stderrWarnings
 messaging/client.rs   close           close
 messaging/consumer.rs consume         consume
 messaging/consumer.rs remove_consumer removeConsumer

@@ -126,6 +126,8 @@ pub(crate) enum Received {
         /// At QoS 1: the id to acknowledge.
         packet_id: Option<u16>,
         duplicate: bool,
+        /// No subscription asks for that, but aedes does not always downgrade. It needs a PUBREC instead of a PUBACK.
+        is_qos_2: bool,
     },
     PubAck {
         packet_id: u16,
@@ -140,6 +142,7 @@ pub(crate) enum Received {
     UnsubAck {
         packet_id: u16,
     },
+    PubRel(u16),
     PingResp,
     Disconnect(Answer),
 }
@@ -297,6 +300,14 @@ impl Codec {
         }
     }
 
+    pub(crate) fn pubrec(&self, packet_id: u16, out: &mut BytesMut) {
+        out.extend([[0x50, 2], packet_id.to_be_bytes()].as_flattened());
+    }
+
+    pub(crate) fn pubcomp(&self, packet_id: u16, out: &mut BytesMut) {
+        out.extend([[0x70, 2], packet_id.to_be_bytes()].as_flattened());
+    }
+
     pub(crate) fn pingreq(&self, out: &mut BytesMut) {
         out.extend_from_slice(&[0xC0, 0]);
     }
@@ -433,13 +444,15 @@ fn received_v5(packet: v5::Packet) -> Result<Received, DisconnectReason> {
             connack.properties.as_ref(),
         )),
         v5::Packet::Publish(publish) => Received::Publish {
-            packet_id: packet_id(publish.qos, publish.pkid)?,
+            packet_id: (publish.qos != m5::QoS::AtMostOnce).then_some(publish.pkid),
+            is_qos_2: publish.qos == m5::QoS::ExactlyOnce,
             topic: topic(&publish.topic)?,
             duplicate: publish.dup,
             payload: publish.payload,
             retain: publish.retain,
             properties: Properties::of_v5(publish.properties),
         },
+        v5::Packet::PubRel(release) => Received::PubRel(release.pkid),
         v5::Packet::PingResp => Received::PingResp,
         other => return Err(unexpected(&other.packet_type())),
     })
@@ -471,25 +484,18 @@ fn received_v311(packet: v311::Packet) -> Result<Received, DisconnectReason> {
             Received::ConnAck(accepted(connack.session_present, None))
         }
         v311::Packet::Publish(publish) => Received::Publish {
-            packet_id: packet_id(publish.qos, publish.pkid)?,
+            packet_id: (publish.qos != m5::QoS::AtMostOnce).then_some(publish.pkid),
+            is_qos_2: publish.qos == m5::QoS::ExactlyOnce,
             topic: topic(&publish.topic)?,
             duplicate: publish.dup,
             payload: publish.payload,
             retain: publish.retain,
             properties: Properties::default(),
         },
+        v311::Packet::PubRel(release) => Received::PubRel(release.pkid),
         v311::Packet::PingResp => Received::PingResp,
         other => return Err(unexpected(&other.packet_type())),
     })
-}
-
-fn packet_id(qos: m5::QoS, id: u16) -> Result<Option<u16>, DisconnectReason> {
-    if qos == m5::QoS::ExactlyOnce {
-        return Err(DisconnectReason::Protocol {
-            detail: "a QoS 2 publish although none was subscribed to".to_owned(),
-        });
-    }
-    Ok((qos == m5::QoS::AtLeastOnce).then_some(id))
 }
 
 fn topic(bytes: &[u8]) -> Result<String, DisconnectReason> {

@@ -8,6 +8,7 @@
 
 use std::time::Duration;
 
+use crate::codec::Protocol;
 use crate::link::{Event, Link};
 use crate::queue::Weight;
 
@@ -38,12 +39,22 @@ impl Weight for PendingAck {
 pub(crate) struct Persistent {
     /// The first publish that the broker refused or never answered.
     failed: Option<u64>,
+    /// A session of MQTT 3.1.1 was resumed, and no SUBACK has come yet, so messages come from the broker's queue. aedes
+    /// sends those without the DUP flag, and with the RETAIN flag of their publisher.
+    is_resuming: bool,
     has_overflowed: bool,
     /// QoS 0 messages that did not fit.
     lost: u64,
 }
 
 impl Persistent {
+    pub(crate) fn new(protocol: Protocol, session_present: bool) -> Persistent {
+        Persistent {
+            is_resuming: protocol == Protocol::V311 && session_present,
+            ..Persistent::default()
+        }
+    }
+
     pub(crate) fn on_failed(&mut self, publish: u64) {
         self.failed = Some(self.failed.map_or(publish, |first| first.min(publish)));
     }
@@ -61,7 +72,14 @@ impl Persistent {
     }
 
     /// Queues an event for the caller without ever waiting for room.
-    pub(crate) fn deliver(&mut self, event: Event, link: &Link) {
+    pub(crate) fn deliver(&mut self, mut event: Event, link: &Link) {
+        match &mut event {
+            Event::Message(message) if self.is_resuming && !message.duplicate => {
+                (message.duplicate, message.retained) = (true, false);
+            }
+            Event::Subscribed { .. } => self.is_resuming = false,
+            _ => {}
+        }
         let will_be_repeated = match &event {
             Event::Message(message) => message.packet_id.is_some(),
             Event::Oversized { packet_id, .. } => packet_id.is_some(),

@@ -13,7 +13,7 @@
 //! without a byte from the broker it sends a PINGREQ, whatever it is publishing meanwhile; after
 //! the other half without an answer it ends. Nothing is carried over into the next session.
 
-use std::collections::VecDeque;
+use std::collections::{HashSet, VecDeque};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -310,6 +310,8 @@ pub(crate) struct Session {
     /// How many publishes were encoded.
     published: u64,
     persistent: Option<Persistent>,
+    /// The ids of unacknowledged messages that came with QoS 2.
+    qos_2: HashSet<u16>,
     /// The broker had kept a session for this client id.
     pub(crate) is_resumed: bool,
 }
@@ -385,12 +387,16 @@ impl Session {
             window: Window::new(),
             clock: ProgressClock::new(options),
             published: 0,
-            persistent: options.persistence.map(|_| Persistent::default()),
+            persistent: None,
+            qos_2: HashSet::new(),
             is_resumed: false,
         };
         progress.doing = WAITING_FOR_CONNACK;
         let accepted = session.handshake(attempt, setup).await?;
         session.apply(&accepted);
+        session.persistent = options
+            .persistence
+            .map(|_| Persistent::new(features.protocol, accepted.session_present));
         options.check_limit(accepted.max_packet)?;
         progress.doing = "waiting for SUBACK";
         for filters in setup.subscriptions.chunks(MAX_FILTERS) {
@@ -609,8 +615,16 @@ impl Session {
         while let Some(persistent) = &self.persistent
             && let Some(packet_id) = persistent.next_ack(link, answered)
         {
-            self.codec.puback(packet_id, &mut self.tx)?;
+            self.acknowledge(packet_id)?;
         }
+        Ok(())
+    }
+
+    fn acknowledge(&mut self, packet_id: u16) -> Result<(), DisconnectReason> {
+        if !self.qos_2.remove(&packet_id) {
+            return self.codec.puback(packet_id, &mut self.tx);
+        }
+        self.codec.pubrec(packet_id, &mut self.tx);
         Ok(())
     }
 
@@ -671,9 +685,11 @@ impl Session {
                 properties,
                 packet_id,
                 duplicate,
+                is_qos_2,
             } => {
+                self.qos_2.extend(packet_id.filter(|_| is_qos_2));
                 if let Some(packet_id) = packet_id.filter(|_| self.persistent.is_none()) {
-                    self.codec.puback(packet_id, &mut self.tx)?;
+                    self.acknowledge(packet_id)?;
                 }
                 self.undelivered.push_back(Event::Message(Incoming {
                     topic,
@@ -715,6 +731,10 @@ impl Session {
             Received::UnsubAck { packet_id }
                 if packet_id == SUBSCRIBE_ID && self.asked.unsubscribed() =>
             {
+                Ok(())
+            }
+            Received::PubRel(packet_id) => {
+                self.codec.pubcomp(packet_id, &mut self.tx);
                 Ok(())
             }
             Received::PingResp => {
@@ -976,7 +996,7 @@ impl Session {
                             packet_id,
                         });
                     } else if let Some(packet_id) = packet_id {
-                        self.codec.puback(packet_id, &mut self.tx)?;
+                        self.acknowledge(packet_id)?;
                     }
                     self.oversize.begin(size);
                 }
@@ -1065,6 +1085,7 @@ fn unexpected(packet: &Received) -> DisconnectReason {
         Received::PubAck { .. } => "PUBACK",
         Received::SubAck { .. } => "SUBACK",
         Received::UnsubAck { .. } => "UNSUBACK",
+        Received::PubRel(_) => "PUBREL",
         Received::PingResp => "PINGRESP",
         Received::Disconnect(_) => "DISCONNECT",
     };

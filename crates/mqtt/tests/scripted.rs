@@ -463,3 +463,29 @@ fn without_a_runtime_connect_is_an_error() {
     let result = mqtt::connect(options, |_| unreachable!());
     assert_matches!(result, Err(mqtt::OptionsError::NoRuntime));
 }
+
+/// aedes resumes a session with the QoS and the RETAIN flag of the publisher, and without the DUP flag.
+#[tokio::test]
+async fn a_queued_message_with_its_publishers_flags_is_an_ordinary_redelivery() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let mut options = options(&format!("mqtt://{}", listener.local_addr().unwrap()));
+    options.version = Version::V311;
+    options.persistence = Some(mqtt::Persistence {
+        expiry: DEADLINE,
+        max_incoming: 1_024,
+    });
+    let mut client = start(options, "client", &[]);
+    let (mut socket, _) = listener.accept().await.unwrap();
+    read_packet(&mut socket).await;
+    socket
+        .write_all(&[0x20, 2, 1, 0, 0x35, 5, 0, 1, b'a', 0, 7])
+        .await
+        .unwrap();
+    assert_matches!(client.event().await, Event::Connected { .. });
+    let message = client.message().await;
+    assert!(message.duplicate && !message.retained);
+    client.publisher.acknowledge(7);
+    assert_eq!(socket.read_u32().await.unwrap(), 0x5002_0007, "PUBREC");
+    socket.write_u32(0x6202_0007).await.unwrap();
+    assert_eq!(socket.read_u32().await.unwrap(), 0x7002_0007, "PUBCOMP");
+}

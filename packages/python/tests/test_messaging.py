@@ -66,3 +66,18 @@ def test_without_asyncio(own_broker):
         node.remove_consumer("test")
         assert node.get(RECORD) is None
     assert all(message.payload == b"7" for message in messages)
+
+
+def test_a_stop_on_the_consumers_own_thread_lets_the_handler_finish(own_broker):
+    def handle(message, out):
+        node.stop()
+        out.publish("out", message.payload)
+        finished.append(message.payload)
+
+    finished = []
+    with ThreadPoolExecutor() as threads, sync.RaftNode.elect(own_broker.url, "a") as node:
+        consumer = threads.submit(node.consume, "test", "in", handle)
+        until("the subscription", lambda: node.get(RECORD))
+        node.publish("in", "last", qos=0)
+        consumer.result(30)
+    assert finished == [b"last"]

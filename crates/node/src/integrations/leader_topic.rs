@@ -9,6 +9,21 @@ use replica::Link;
 use crate::brokers::forbidden_topics::ForbiddenTopics;
 use crate::brokers::links::Links;
 
+pub(crate) const KEYS_ARE_GONE: &str = "the broker remembers that this node stored keys, but its data directory is empty. \
+    Unless another node has them, the cluster starts without them: if this is the wrong directory, stop the node and correct it";
+
+/// Whether this is the retained topic `leader`, and lists `node` as storing keys.
+pub(crate) fn lists_keys_on(message: &mqtt::Incoming, node: &str) -> bool {
+    let lists = |hint: serde_json::Value| {
+        hint["keys_on"]
+            .as_array()
+            .is_some_and(|all| all.contains(&node.into()))
+    };
+    message.retained
+        && message.topic.ends_with("/leader")
+        && serde_json::from_slice(&message.payload).is_ok_and(lists)
+}
+
 #[derive(Default)]
 pub(crate) struct LeaderTopic([ForbiddenTopics; Link::MAX]);
 

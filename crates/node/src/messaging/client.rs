@@ -9,6 +9,7 @@ use mqtt::ordered::{Call, Kind};
 use tokio::sync::watch;
 
 use super::connection::Connection;
+use super::message::check_characters;
 use super::{Endpoint, PublishOptions, Subscription, filter};
 use crate::brokers::connection::Mqtt;
 use crate::error::Result;
@@ -79,6 +80,7 @@ impl Messaging {
         payload: impl AsRef<[u8]>,
         options: PublishOptions,
     ) -> Result<()> {
+        check_characters(topic.as_ref())?;
         let call = Call {
             kind: Kind::Publish,
             topic: topic.as_ref().to_owned(),
@@ -114,6 +116,11 @@ impl Messaging {
     pub async fn close(&self) {
         self.begin_to_close();
         self.0.is_closed.closed().await;
+    }
+
+    /// Turns the [warnings on stderr](crate::NodeBuilder::stderr_warnings) on or off. A node's client shares its setting.
+    pub fn set_stderr_warnings(&self, is_on: bool) {
+        self.0.endpoint.log.stderr.set_on(is_on);
     }
 
     pub(crate) fn begin_to_close(&self) {

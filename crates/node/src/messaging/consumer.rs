@@ -78,15 +78,16 @@ impl RaftNode {
             };
             let handling = async {
                 while let Some((message, out)) = inbox.next(&leadership).await? {
-                    let handled = Handled(&consumer, message.clone());
+                    let mut handled = Handled(&consumer, Some(message.clone()));
                     match handler(message, out.clone()).await {
+                        _ if !out.is_usable() => continue,
                         Ok(()) => inbox.acknowledge(),
-                        Err(_) if !out.is_usable() => {}
                         Err(error) => {
                             handled.report(&error);
                             return Err(error);
                         }
                     }
+                    handled.1 = None;
                 }
                 Ok(())
             };
@@ -178,18 +179,25 @@ impl Drop for Consumer {
     }
 }
 
-/// Names a message in the log if its handler fails or panics.
-struct Handled<'a>(&'a Consumer, Message);
+/// Names a message in the log unless its handler succeeds.
+struct Handled<'a>(&'a Consumer, Option<Message>);
 
 impl Handled<'_> {
-    fn report(&self, error: &dyn Display) {
-        let Message { topic, payload, .. } = &self.1;
+    fn report(&mut self, error: &dyn Display) {
+        if let Some(message) = self.take_description() {
+            self.0.warn(&format!(
+                "the handler failed on {message}: {error}. The next leader gets it again; to skip such a message, let the handler succeed"
+            ));
+        }
+    }
+
+    fn take_description(&mut self) -> Option<String> {
+        let Message { topic, payload, .. } = self.1.take()?;
         let start = String::from_utf8_lossy(&payload[..payload.len().min(SHOWN_BYTES)]);
-        self.0.warn(&format!(
-            "the handler failed on the message on {topic:?} ({} bytes, starting with {start:?}): {error}. \
-             The next leader gets it again; to skip such a message, let the handler succeed",
+        Some(format!(
+            "the message on {topic:?} ({} bytes, starting with {start:?})",
             payload.len()
-        ));
+        ))
     }
 }
 
@@ -197,6 +205,10 @@ impl Drop for Handled<'_> {
     fn drop(&mut self) {
         if std::thread::panicking() {
             self.report(&"it panicked");
+        } else if let Some(Message { topic, .. }) = &self.1 {
+            self.0.warn(&format!(
+                "the handler was interrupted, so the message on {topic:?} will be delivered again"
+            ));
         }
     }
 }

@@ -2,12 +2,12 @@
 
 use mqtt::ordered::CallError;
 
-use super::message::call_error;
+use super::message::{call_error, check_characters};
 use crate::error::Result;
 
 pub(super) fn check(filter: &str) -> Result<()> {
     match mqtt::is_topic_filter(filter) {
-        true => Ok(()),
+        true => Ok(check_characters(filter)?),
         false => Err(call_error(
             CallError::InvalidFilter(filter.to_owned()),
             filter,

@@ -62,8 +62,8 @@ struct Connection {
     leadership: Arc<Leadership>,
     /// How many filters the broker has granted.
     granted: usize,
-    /// How many messages were handled.
-    handled: usize,
+    /// Whether any message has come that needs an acknowledgement.
+    awaits_ack: bool,
 }
 
 impl<'a> Inbox<'a> {
@@ -99,11 +99,10 @@ impl<'a> Inbox<'a> {
 
     /// Acknowledges the last message, unless one of its publishes may have been left out.
     pub(super) fn acknowledge(&mut self) {
-        if let Some((packet_id, connection)) = self.current.take().zip(self.connection.as_mut()) {
-            connection.handled += 1;
-            if connection.out.is_usable() {
-                connection.out.publisher().acknowledge(packet_id);
-            }
+        if let Some((packet_id, connection)) = self.current.take().zip(self.connection.as_ref())
+            && connection.out.is_usable()
+        {
+            connection.out.publisher().acknowledge(packet_id);
         }
     }
 
@@ -130,6 +129,7 @@ impl<'a> Inbox<'a> {
             match connection.events.next().await.ok_or(Error::Closed)? {
                 Event::Message(message) if out.is_usable() => {
                     self.current = message.packet_id;
+                    connection.awaits_ack |= message.packet_id.is_some();
                     match self.is_wanted(&message) {
                         true => return Ok((Message::new(message), out)),
                         false => self.acknowledge(),
@@ -188,7 +188,7 @@ impl<'a> Inbox<'a> {
                 out,
                 leadership: Arc::clone(leadership),
                 granted: 0,
-                handled: 0,
+                awaits_ack: false,
             })
         })
     }
@@ -201,7 +201,7 @@ impl<'a> Inbox<'a> {
             )),
             Some(_) => self.consumer.warn(&format!(
                 "the broker has forgotten the session {id}, so messages may have been lost; \
-                 let it keep sessions across restarts (Mosquitto: persistence true)"
+                 let it keep sessions across restarts (Mosquitto: persistence true), and allow a user several connections"
             )),
         }
     }
@@ -288,12 +288,14 @@ impl<'a> Inbox<'a> {
 
     fn on_disconnected(&mut self, reason: &DisconnectReason) -> Result<()> {
         let was_stuck = self.connection.take().is_some_and(|it| {
-            let has_acked_nothing = it.handled > 0 && it.out.publisher().sent_acks() == 0;
+            let has_acked_nothing = it.awaits_ack && it.out.publisher().sent_acks() == 0;
             it.granted < self.filters.len() || has_acked_nothing
         });
         let has_hung_up = matches!(
             reason.kind(),
-            DisconnectReason::ClosedByBroker { .. } | DisconnectReason::PacketTooLarge { .. }
+            DisconnectReason::ClosedByBroker { .. }
+                | DisconnectReason::Protocol { .. }
+                | DisconnectReason::PacketTooLarge { .. }
         );
         self.hang_ups = if was_stuck && has_hung_up {
             self.hang_ups + 1

@@ -108,7 +108,7 @@ pub enum MessagingError {
     OneConnection(String),
     /// A consumer has lost its connection or the lead. Its handler may return this error without counting as failed.
     #[error(
-        "the consumer has lost its connection or the lead, so the message will be delivered again"
+        "the message was not published: the consumer has lost its connection or the lead, or the handler has ended"
     )]
     Interrupted,
 }
@@ -122,6 +122,16 @@ impl MessagingError {
             Self::Unacknowledged(_) => ErrorKind::Unknown,
             Self::Interrupted => ErrorKind::Broker,
         }
+    }
+}
+
+/// Brokers may disconnect for a control character [MQTT 5, 1.5.4], such as the line end of a topic from a file.
+pub(super) fn check_characters(topic: &str) -> Result<(), MessagingError> {
+    match topic.contains(char::is_control) {
+        true => Err(MessagingError::Invalid(format!(
+            "the topic {topic:?} contains a control character"
+        ))),
+        false => Ok(()),
     }
 }
 

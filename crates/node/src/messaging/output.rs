@@ -7,7 +7,7 @@ use bytes::Bytes;
 use mqtt::{PublishError, Publisher};
 use tokio::sync::Mutex;
 
-use super::message::{MessagingError, PublishOptions, call_error};
+use super::message::{MessagingError, PublishOptions, call_error, check_characters};
 use crate::error::Result;
 use crate::handle::leadership::Leadership;
 
@@ -55,6 +55,7 @@ impl Output {
         options: PublishOptions,
     ) -> Result<()> {
         let (topic, payload) = (topic.as_ref(), Bytes::copy_from_slice(payload.as_ref()));
+        check_characters(topic)?;
         let (publisher, _turn) = (self.publisher(), self.0.turn.lock().await);
         while self.is_usable() {
             match publisher.publish(topic, payload.clone(), options.qos, options.retain) {

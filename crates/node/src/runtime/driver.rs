@@ -31,7 +31,7 @@ use crate::handle::leadership::FINISH_TIMEOUT;
 use crate::handle::shared::{Leases, Shared};
 use crate::handle::status::{Broker, Status};
 use crate::integrations::Integrations;
-use crate::integrations::leader_topic::LeaderTopic;
+use crate::integrations::leader_topic::{self, LeaderTopic};
 use crate::integrations::mqtt_api::own_session::OwnSession;
 use crate::log::once::LoggedOnce;
 use crate::log::outage::Contact;
@@ -191,7 +191,6 @@ impl Driver {
             .successor
             .filter(|_| !self.state.stopping && self.state.finish_by.is_none());
         if successor.is_some() {
-            self.shared.clusters_left.fetch_add(1, Ordering::Relaxed);
             self.state.watchers.end();
         }
         let successor = successor.map(|other| {
@@ -246,6 +245,11 @@ impl Driver {
             self.log.info("cluster keys changed");
         }
         self.repeat_as_leader();
+        // Counted before the pending requests fail, so that their callers know to ask again.
+        let retires = |effect| matches!(effect, &Effect::Event(Event::Retired(_)));
+        if !self.state.stopping && effects.iter().any(retires) {
+            self.shared.clusters_left.fetch_add(1, Ordering::Relaxed);
+        }
         self.carry_out(effects).await?;
         let integrations = self.integrations.step(
             &self.replica,
@@ -516,6 +520,11 @@ impl Driver {
             }
             mqtt::Event::Message(message) if self.integrations.on_message(&message) => {}
             mqtt::Event::Message(message) => {
+                let is_new = !self.replica.is_formed()
+                    && self.shared.clusters_left.load(Ordering::Relaxed) == 0;
+                if is_new && leader_topic::lists_keys_on(&message, &self.log.node) {
+                    self.tell_once(leader_topic::KEYS_ARE_GONE.to_owned());
+                }
                 let mqtt::Incoming {
                     topic,
                     payload,

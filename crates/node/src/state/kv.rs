@@ -600,12 +600,31 @@ impl Kv {
         }
     }
 
+    /// A node that moves to another cluster gives up its pending requests. Those without any effect continue there.
     pub(crate) async fn request(&self, operation: Operation) -> Result<Done> {
+        let cluster = || {
+            self.clusters_left
+                .as_ref()
+                .map(|left| left.load(Ordering::Relaxed))
+        };
+        let mut timeout = self.time_left();
+        loop {
+            let (asked_in, asked_at) = (cluster(), std::time::Instant::now());
+            let result = self.request_once(operation.clone(), timeout).await;
+            timeout = timeout.saturating_sub(asked_at.elapsed());
+            let had_no_effect = matches!(result, Err(Error::TimedOut(_) | Error::NotYet(..)));
+            if !had_no_effect || cluster() == asked_in || timeout.is_zero() {
+                return result;
+            }
+        }
+    }
+
+    async fn request_once(&self, operation: Operation, timeout: Duration) -> Result<Done> {
         let (answer, answered) = oneshot::channel();
         let is_write = matches!(operation, Operation::Write(_));
         let ask = Ask::Request {
             operation,
-            timeout: self.time_left(),
+            timeout,
             cluster: self.cluster,
             slot: self.slot,
             answer,

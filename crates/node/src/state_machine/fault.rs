@@ -54,8 +54,8 @@ pub enum Fault {
     /// The same commands gave another process a different state or different outputs.
     #[error(
         "the state or the outputs differ from those of another process within the first {commands} commands: make \
-         `apply` deterministic, and raise `VERSION` whenever you change `apply` or the state's fields. If neither is \
-         the cause, `Replicated::repair` accepts this program's results"
+         `apply` deterministic, and raise `VERSION` whenever you change `apply` or the state's fields. If this error \
+         remains, call `Replicated::repair` once, which replaces the earlier results with this program's"
     )]
     Diverged {
         /// How many commands had been applied when the difference was found.

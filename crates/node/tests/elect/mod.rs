@@ -9,6 +9,7 @@ use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+use raft_over_mqtt::testing::TestCluster;
 use raft_over_mqtt::{ErrorKind, NodeBuilder, RaftNode};
 use testkit::{Broker, TempDir};
 use tokio::sync::oneshot;
@@ -158,6 +159,36 @@ async fn work_goes_on_through_a_restart_of_the_broker_with_a_long_failover_time(
         .unwrap();
     let _ = restarted.send(());
     assert!(!lost.await.unwrap(), "the leader's work was dropped");
+}
+
+#[tokio::test]
+async fn a_request_continues_when_its_node_moves_to_a_new_cluster() {
+    let mut cluster = TestCluster::start_with(NAMES, |url, name| RaftNode::elect(url, name)).await;
+    NAMES[..2].iter().for_each(|name| cluster.kill(name));
+    let kv = cluster.node(NAMES[2]).kv().with_timeout(2 * SOON);
+    assert_eq!(kv.get("door").await.unwrap(), None);
+}
+
+#[tokio::test]
+async fn a_node_that_returns_without_its_keys_warns() {
+    let (broker, dir, wrong) = (Broker::start(), testkit::temp_dir(), testkit::temp_dir());
+    let node = electing(&broker.url(), "gw-1", &dir).start().await.unwrap();
+    node.kv()
+        .with_timeout(SOON)
+        .put("door", "open")
+        .await
+        .unwrap();
+    node.shutdown().await.unwrap();
+    let node = electing(&broker.url(), "gw-1", &wrong)
+        .start()
+        .await
+        .unwrap();
+    let has_warned = || {
+        node.log_lines(0)
+            .iter()
+            .any(|it| it.message.contains("this node stored keys"))
+    };
+    until(SOON, "a warning", has_warned).await;
 }
 
 #[tokio::test]

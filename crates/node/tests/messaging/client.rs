@@ -92,6 +92,10 @@ async fn mistakes_are_named() {
         ErrorKind::Invalid
     );
     assert_eq!(
+        client.publish("a\n", "").await.unwrap_err().kind(),
+        ErrorKind::Invalid
+    );
+    assert_eq!(
         client.subscribe("a/#/b").await.unwrap_err().kind(),
         ErrorKind::Invalid
     );

@@ -151,6 +151,7 @@ async fn run(
         findings: Findings::default(),
     };
     let sensor = mqtt(&url).version(version).keep_alive(DEADLINE).messaging();
+    let mut tried = std::collections::BTreeSet::new();
     for (first, fault) in (0..).step_by(ROUND as usize).zip(faults) {
         for process in &mut plant.processes {
             order(process, "wait for three voters").await;
@@ -159,6 +160,7 @@ async fn run(
         // A fault strikes amid quick messages, or during the slow one.
         let moment = match fault {
             Fault::IdleBrokerRestart => 250,
+            _ if tried.insert(fault) => SLOW,
             _ => rng.u64(1..2 * SLOW).min(SLOW),
         };
         plant.receive(first + moment, fault).await;

@@ -472,6 +472,8 @@ class RaftNode(_State[_node.RaftNode]):
 
     def _start(self, make: Callable[..., _node.RaftNode], args: Sequence[Any], options: dict[str, Any]) -> None:
         self._callbacks: _Callbacks | None = None
+        #: The threads that are inside `consume`.
+        self._consuming: set[int] = set()
         for name in ("on_leader", "on_follower", "on_presence", "on_error", "log"):
             if options.get(name) is not None:
                 check_plain_function(options[name], name)
@@ -485,6 +487,10 @@ class RaftNode(_State[_node.RaftNode]):
 
     def stop(self) -> None:
         """Give up its locks and elections, hand the lead over if it has it, and stop."""
+        if threading.get_ident() in self._consuming:
+            # Called from a handler of messages or signals. The stop waits for this thread, and `consume` for the stop.
+            _begin(self._inner.stop())
+            return
         _end(self._inner.stop())
         if self._callbacks is not None:
             self._callbacks.end()
@@ -544,6 +550,7 @@ class RaftNode(_State[_node.RaftNode]):
         """Call `handler` on this thread, as :meth:`raft_over_mqtt.RaftNode.consume`. It cannot be interrupted."""
         check_plain_function(handler, "handler")
         consumer = _wait(self._inner._consumer(name, filters))
+        self._consuming.add(threading.get_ident())
         try:
             while delivery := _wait(consumer.next()):
                 message, out = delivery
@@ -554,6 +561,7 @@ class RaftNode(_State[_node.RaftNode]):
                 else:
                     _wait(consumer.report(out, None))
         finally:
+            self._consuming.discard(threading.get_ident())
             _end(consumer._close())
 
     def remove_consumer(self, name: str) -> None:
