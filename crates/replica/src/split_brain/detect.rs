@@ -186,7 +186,9 @@ impl SplitBrain {
         let ours = node.formation?;
         let supersedes = ours.is_recovered_from(theirs);
         let is_older_build = hello.report.is_none();
-        let our_side = self.credentials(node, ours, theirs, process.0, is_fork);
+        let has_keys = hello.standing.is_some_and(|it| !it.is_free_of_keys);
+        let mut our_side = self.credentials(node, ours, theirs, process.0, is_fork);
+        our_side.knows_founder &= self.may_displace(node, has_keys);
         let their_side = Credentials::of_hello(ours, theirs, process.0, hello, &report);
         Some(ForeignClusterState {
             cluster: theirs.digest(),
@@ -195,7 +197,7 @@ impl SplitBrain {
             is_fork,
             is_deliberate: !is_fork && (supersedes || !theirs.is_auto()),
             rank: rank(&our_side, &their_side, is_fork),
-            has_keys: hello.standing.is_some_and(|it| !it.is_free_of_keys),
+            has_keys,
             // An older build stops renewing leases by its own rule, or has no leader to renew any.
             needs_no_echo: is_older_build && (supersedes || !seems_led),
             report,
@@ -226,6 +228,11 @@ impl SplitBrain {
             founder: ours.founder(),
             leader: node.raft.and_then(Raft::leader),
         }
+    }
+
+    /// A cluster that may be replaced at any time, and has no keys, never claims precedence over one that has some.
+    pub(super) fn may_displace(&self, node: &Situation<'_>, other_has_keys: bool) -> bool {
+        !(other_has_keys && self.refounding.is_on && node.is_free_of_keys())
     }
 
     /// Whether the founder of another cluster is there, and has the name of one of our members. `speaker` is there.

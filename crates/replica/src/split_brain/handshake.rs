@@ -172,7 +172,8 @@ impl SplitBrain {
                 .report
                 .bid
                 .filter(|_| may_echo && self.have_claims_ended(node)),
-            knows_founder: self.knows_founder(node, state.newcomer.clone(), key),
+            knows_founder: self.knows_founder(node, state.newcomer.clone(), key)
+                && self.may_displace(node, state.has_keys),
             token_floor: node.store.token_floor(),
         }
     }

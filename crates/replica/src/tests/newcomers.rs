@@ -72,6 +72,25 @@ fn an_empty_node_waits_for_the_keys_under_any_name() {
 }
 
 #[test]
+fn a_cluster_from_a_start_with_the_wrong_disk_yields_to_the_right_disk() {
+    let mut fleet = Fleet::with_a_key(&["a"]);
+    fleet.world.kill("a");
+    let right = fleet.world.nodes.remove(&name("a")).unwrap();
+    fleet.start("a");
+    fleet.first_leader(8_000);
+    fleet.start("b");
+    fleet.run(5);
+    fleet.world.kill("a");
+    fleet
+        .world
+        .start(right.config, right.formation, right.durable);
+    fleet.run(20);
+    for who in ["a", "b"] {
+        assert_eq!(fleet.has(who, "door"), Ok(true), "{}", fleet.describe());
+    }
+}
+
+#[test]
 fn no_node_waits_for_keys_that_are_gone() {
     let mut fleet = Fleet::with_a_key(&THREE);
     fleet.kill_all(&THREE);
