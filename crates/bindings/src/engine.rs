@@ -136,10 +136,11 @@ impl Engine {
             .is_ok_and(|node| node.raft.is_leader())
     }
 
-    /// Whether a claim is held, as far as one knows.
+    /// Whether a claim is held, or a consumer's handler may run.
     pub fn is_held(&self, claim: u64) -> bool {
         match self.inner.handles.get(claim) {
             Some(Handle::Claim(claim)) => lock(&claim).as_ref().is_some_and(Claim::is_held),
+            Some(Handle::Consumer(consumer)) => consumer.is_active(),
             _ => false,
         }
     }

@@ -129,6 +129,12 @@ impl Consumer {
         Ok(current.ok_or(MessagingError::Interrupted)?.out.clone())
     }
 
+    pub(crate) fn is_active(&self) -> bool {
+        lock(&self.current)
+            .as_ref()
+            .is_some_and(|it| it.out.is_active())
+    }
+
     pub(crate) fn on_handled(&self, delivery: u64, error: Option<String>) {
         if let Some(current) = lock(&self.current).take_if(|it| it.number == delivery) {
             let _ = current.verdict.send(error);

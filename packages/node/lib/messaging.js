@@ -84,6 +84,8 @@ async function consume(on, handler, signal) {
  * @type {(on: number, event: Delivery, handler: Handler, next: Promise<unknown>) => Promise<{ error: unknown } | undefined>}
  */
 async function handle(on, { delivery, token, message }, handler, next) {
+  // The message may have waited for a blocked event loop.
+  if (!native().isHeld(on)) return;
   let running = new AbortController();
   next.then(
     () => running?.abort(new RaftError({ code: 'LEASE_ENDED', message: 'the node no longer leads' })),

@@ -1,6 +1,7 @@
 // Publishing, subscribing and consumers.
 
 const assert = require('node:assert/strict');
+const { execFileSync } = require('node:child_process');
 const { once } = require('node:events');
 const { after, describe, test } = require('node:test');
 const { RaftClient, RaftNode } = require('node-raft-over-mqtt');
@@ -67,4 +68,19 @@ describe('messaging', { concurrency: true, timeout: 120_000 }, () => {
     await assert.rejects(nodes[0].consume('test', 'in', handler, { signal: stop.signal }), { name: 'AbortError' });
     assert.equal(late, 'BROKER');
   });
+});
+
+test('a message that waited for a blocked event loop is not handled without the lead', async (t) => {
+  const { broker, nodes, subscribed } = await site(t, 'a', 'b');
+  const calls = [];
+  nodes[0].consume('test', 'in', () => calls.push(nodes[0].isLeader()));
+  await subscribed();
+  const publish = `const { RaftClient } = require('node-raft-over-mqtt');
+    RaftClient.connect({ broker: '${broker.url}', insecure: true }).then(async (client) => {
+      await client.publish('in', '1');
+      while ((await client.members()).leader === 'a') await client.transfer('b').catch(() => {});
+    });`;
+  execFileSync(process.execPath, ['-e', publish], { cwd: __dirname, timeout: 60_000 });
+  await until('the lead returns', () => calls.length > 0, 60_000);
+  assert.deepEqual(calls, [true]);
 });

@@ -43,7 +43,6 @@ async fn plain(port: u16, topic: String) {
         .set_network_options(network)
         .set_clean_start(false)
         .set_session_expiry_interval(Some(3_600))
-        .set_broker_session_resume_policy(rumqttc::BrokerSessionResumePolicy::AllowBrokerOnly)
         .set_receive_maximum(Some(256))
         .set_outgoing_inflight_upper_limit(256)
         .set_max_request_batch(64)

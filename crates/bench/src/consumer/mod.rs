@@ -6,6 +6,7 @@ use std::process::{Command, ExitCode};
 use std::time::{Duration, Instant};
 
 use raft_over_mqtt::Mqtt;
+use rustix::process::Signal;
 use testkit::{Broker, PATIENCE, PlainClient, Process, TempDir, Usage};
 
 use crate::election::events::Site;
@@ -52,12 +53,13 @@ pub(crate) fn run(rounds: usize) -> ExitCode {
 /// Lets a forwarder work off a backlog. Returns the messages a second, and its peak memory in MiB.
 fn drain(kind: &str, count: usize) -> (f64, f64) {
     let plant = Plant::new();
-    let first = plant.start(kind, "0");
+    let process = plant.start(kind, "0");
     plant.leader();
-    drop(first);
+    // rumqttc cannot resume the session of an earlier process.
+    process.signal(Signal::STOP);
     plant.fill(count);
     let mut collector = plant.collector();
-    let process = plant.start(kind, "0");
+    process.signal(Signal::CONT);
     let arrivals = std::iter::repeat_with(|| {
         collector
             .receive(PATIENCE)

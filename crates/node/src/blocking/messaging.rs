@@ -135,6 +135,11 @@ impl Output {
             .block_on(self.0.publish_with(topic, payload, options))
     }
 
+    /// Returns whether the consumer still has its connection and the lead. Check it between the steps of long work.
+    pub fn is_active(&self) -> bool {
+        self.0.is_active()
+    }
+
     /// Returns the leader's fencing token.
     pub fn token(&self) -> raft::LeadershipToken {
         self.0.token()

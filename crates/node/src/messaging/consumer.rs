@@ -5,7 +5,9 @@
 
 use std::fmt::Display;
 use std::sync::Arc;
+use std::time::Duration;
 
+use mqtt::{Event, Qos};
 use replica::{Action, KeyRange, Transaction};
 
 use super::inbox::Inbox;
@@ -15,6 +17,10 @@ use crate::error::{Error, Result};
 use crate::handle::node::RaftNode;
 use crate::handle::shared::lock;
 use crate::handle::worker::Worker;
+
+/// How long the broker may take for the retained record of filters, and the same in commit times.
+const RECORD_TIMEOUT: Duration = Duration::from_secs(2);
+const RECORD_COMMITS: u32 = 4;
 
 /// How much of a payload the log shows when its handler fails.
 const SHOWN_BYTES: usize = 60;
@@ -80,7 +86,7 @@ impl RaftNode {
                 while let Some((message, out)) = inbox.next(&leadership).await? {
                     let mut handled = Handled(&consumer, Some(message.clone()));
                     match handler(message, out.clone()).await {
-                        _ if !out.is_usable() => continue,
+                        _ if !out.is_active() => continue,
                         Ok(()) => inbox.acknowledge(),
                         Err(error) => {
                             handled.report(&error);
@@ -110,6 +116,7 @@ impl RaftNode {
         let consumer = Consumer::register(self, name)?;
         let forget = Action::Delete(KeyRange::Key(consumer.key().into()));
         self.kv().transact(Transaction::of([forget])).await?;
+        consumer.swap_retained_record(String::new()).await;
         let (id, timeout) = (consumer.client_id(), self.kv().timeout());
         let options = self.messaging().endpoint().options().await?;
         // A clean session replaces the persistent one, and ends with its connection.
@@ -161,6 +168,47 @@ impl Consumer {
     /// The key that lists the filters of the session, separated by NUL. MQTT has no way to ask the broker for them.
     pub(super) fn key(&self) -> String {
         format!("{}{}", replica::reserved::CONSUMERS, self.name)
+    }
+
+    /// Replaces the broker's retained copy of that key, and returns the old one. The copy outlives a cluster of `elect`.
+    ///
+    /// It is optional, and uses a connection of its own, because the broker may forbid the topic by hanging up.
+    pub(super) async fn swap_retained_record(&self, record: String) -> Option<String> {
+        let (messaging, limit) = (
+            self.node.messaging(),
+            RECORD_TIMEOUT.max(RECORD_COMMITS * self.node.kv().commit_time()),
+        );
+        let (options, id) = (
+            messaging.endpoint().options().await.ok()?,
+            messaging.endpoint().client_id().ok()?,
+        );
+        let topics = [format!(
+            "{}/consumers/{}",
+            self.node.topic_root(),
+            self.client_id()
+        )];
+        let connecting = plain_session(options, move |_| id.clone(), &topics, limit, Error::Closed);
+        let (publisher, mut events) = connecting.await.ok()?;
+        publisher
+            .publish(&*topics[0], record.into(), Qos::AtLeastOnce, true)
+            .ok()?;
+        // Either the old copy comes first, or the echo of the new one.
+        let first = tokio::time::timeout(limit, async {
+            loop {
+                match events.next().await? {
+                    Event::Message(it) => {
+                        return it
+                            .retained
+                            .then(|| String::from_utf8_lossy(&it.payload).into_owned());
+                    }
+                    Event::PublishRefused { .. } | Event::Disconnected { .. } => return None,
+                    _ => {}
+                }
+            }
+        });
+        let old = first.await.ok().flatten();
+        publisher.disconnect().await;
+        old
     }
 
     pub(super) fn info(&self, text: &str) {

@@ -1,6 +1,7 @@
 //! The broker for a program's own messages.
 
 use std::sync::OnceLock;
+use std::time::Duration;
 
 use super::message::MessagingError;
 use crate::brokers::client_id::ClientId;
@@ -8,6 +9,9 @@ use crate::brokers::connection::Mqtt;
 use crate::brokers::setup::random;
 use crate::error::Result;
 use crate::log::Log;
+
+/// How long the broker may be silent. It cannot answer a ping while a large message is crossing a slow link.
+const PROGRESS_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(crate) struct Endpoint {
     mqtt: Mqtt,
@@ -33,7 +37,9 @@ impl Endpoint {
 
     /// Returns the options of the first broker, unless connecting to it would disconnect the node or client.
     pub(super) async fn options(&self) -> Result<mqtt::Options> {
-        let options = self.mqtt.clone().needing_broker()?.first();
+        let mut options = self.mqtt.clone().needing_broker()?.first();
+        options.progress_timeout = Some(PROGRESS_TIMEOUT.max(options.keep_alive));
+        options.ping_timeout = None;
         if self.has_one_connection.get().is_none() && options.has_login() {
             let answer = mqtt::takes_username_as_client_id(&options).await;
             self.has_one_connection.get_or_init(|| answer == Some(true));

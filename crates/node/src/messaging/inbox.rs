@@ -100,7 +100,7 @@ impl<'a> Inbox<'a> {
     /// Acknowledges the last message, unless one of its publishes may have been left out.
     pub(super) fn acknowledge(&mut self) {
         if let Some((packet_id, connection)) = self.current.take().zip(self.connection.as_ref())
-            && connection.out.is_usable()
+            && connection.out.is_active()
         {
             connection.out.publisher().acknowledge(packet_id);
         }
@@ -122,12 +122,12 @@ impl<'a> Inbox<'a> {
             };
             let out = connection.out.clone();
             // After a disconnect, the remaining events say why.
-            if out.publisher().epoch().is_some() && !out.is_usable() {
+            if out.publisher().epoch().is_some() && !out.is_active() {
                 self.connection = None;
                 continue;
             }
             match connection.events.next().await.ok_or(Error::Closed)? {
-                Event::Message(message) if out.is_usable() => {
+                Event::Message(message) if out.is_active() => {
                     self.current = message.packet_id;
                     connection.awaits_ack |= message.packet_id.is_some();
                     match self.is_wanted(&message) {
@@ -139,7 +139,7 @@ impl<'a> Inbox<'a> {
                     connection.granted += 1;
                     if connection.granted == self.filters.len()
                         && self.is_outdated
-                        && out.is_usable()
+                        && out.is_active()
                     {
                         Box::pin(self.record(out.publisher())).await;
                     }
@@ -155,7 +155,6 @@ impl<'a> Inbox<'a> {
             let node = &self.consumer.node;
             if let Ok(recorded) = node.get_str(&self.consumer.key()).await {
                 self.is_outdated = recorded != Some(self.filters.join("\0"));
-                // A cluster of `elect` that was formed anew has lost the key.
                 self.recorded = recorded.or(self.recorded.take());
             }
             let options = session_options(node.messaging().endpoint().options().await?);
@@ -177,7 +176,7 @@ impl<'a> Inbox<'a> {
                 self.on_new_session();
             }
             let out = Output::new(publisher, leadership);
-            if out.is_usable() {
+            if out.is_active() {
                 let filters = self.filters.iter().map(|it| (it.clone(), Qos::AtLeastOnce));
                 out.publisher()
                     .subscribe(filters)
@@ -208,6 +207,17 @@ impl<'a> Inbox<'a> {
 
     /// Unsubscribes from the filters that only another version of the program had, and records the present ones.
     async fn record(&mut self, publisher: &mqtt::Publisher) {
+        let retained = self
+            .consumer
+            .swap_retained_record(self.filters.join("\0"))
+            .await;
+        // A cluster of `elect` that was formed anew has lost the key.
+        if self.recorded.is_none() && retained.is_some() {
+            self.recorded = retained;
+            if !publisher.is_resumed() {
+                self.on_new_session();
+            }
+        }
         let recorded = self
             .recorded
             .iter()
@@ -236,6 +246,15 @@ impl<'a> Inbox<'a> {
             self.warn("filter", || {
                 format!("skipped a message on {topic:?}, which only a former filter matches")
             });
+            return false;
+        }
+        // A filter such as `#` also matches the cluster's own traffic.
+        let root = self.consumer.node.topic_root();
+        let is_below_root = |it: &String| {
+            it.strip_prefix(root)
+                .is_some_and(|rest| rest.starts_with('/'))
+        };
+        if is_below_root(topic) && !self.filters.iter().any(is_below_root) {
             return false;
         }
         if message.packet_id.is_none() {

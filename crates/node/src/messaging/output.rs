@@ -57,7 +57,7 @@ impl Output {
         let (topic, payload) = (topic.as_ref(), Bytes::copy_from_slice(payload.as_ref()));
         check_characters(topic)?;
         let (publisher, _turn) = (self.publisher(), self.0.turn.lock().await);
-        while self.is_usable() {
+        while self.is_active() {
             match publisher.publish(topic, payload.clone(), options.qos, options.retain) {
                 Err(PublishError::Full) => publisher.room().await,
                 Err(PublishError::Disconnected) => break,
@@ -86,11 +86,10 @@ impl Output {
         &self.0.publisher
     }
 
-    /// Whether the connection is up and the lease holds. Call it only after the CONNACK.
-    ///
-    /// A node that was frozen may take the session back from its successor. But if the lease still holds after the
-    /// CONNACK, any successor connects later, and thereby closes this connection.
-    pub(super) fn is_usable(&self) -> bool {
+    /// Returns whether the consumer still has its connection and the lead. If not, the message will be delivered again.
+    pub fn is_active(&self) -> bool {
+        // A node that was frozen may take the session back from its successor. But this runs after the CONNACK: if the
+        // lease still holds, any successor connects later, and thereby closes this connection.
         let leads = self.0.leadership.upgrade().is_some_and(|it| it.is_held());
         let is_usable = leads && self.publisher().epoch().is_some();
         !self

@@ -67,8 +67,8 @@ impl Kv {
     /// changed only if `overwrite` is true.
     ///
     /// # Errors
-    /// [`Error::Refused`] before anything is written if a line is invalid or would overwrite a key, and midway if
-    /// another client creates one of the keys. Also the errors of [`Kv::propose`].
+    /// [`Error::Refused`] before anything is written if a line is invalid, belongs to a state machine or would overwrite a
+    /// key, and midway if another client creates one of the keys. Also the errors of [`Kv::propose`].
     pub async fn import(
         &self,
         lines: &[KeyLine],
@@ -80,6 +80,14 @@ impl Kv {
         let kv = self.in_this_cluster();
         let there = kv.list(covering(lines)).await?;
         let steps = steps(lines, &there.pairs, overwrite)?;
+        // Their order lies in their revisions, which an import does not keep.
+        if steps
+            .iter()
+            .any(|(line, _)| line.key.starts_with(b"state-machine/"))
+        {
+            let why = "importing the keys below `state-machine/` would damage the state machine: remove those lines, or restore a snapshot instead";
+            return Err(Error::Refused(why.to_owned()));
+        }
         (done.unchanged, done.revision) = (lines.len() - steps.len(), there.revision);
         for batch in batches(&steps) {
             let mut transaction = Transaction::default();

@@ -178,7 +178,8 @@ impl TestCluster {
         self.wait_for("the condition", holds).await;
     }
 
-    /// Waits until a new [consumer](RaftNode::consume) has subscribed, so that the broker keeps its messages.
+    /// Waits until a new [consumer](RaftNode::consume) has subscribed, so that the broker keeps its messages. It does not
+    /// wait again after a restart of the broker.
     pub async fn wait_for_consumer(&self, name: &str) {
         let (key, started) = (
             format!("{}{name}", replica::reserved::CONSUMERS),

@@ -213,6 +213,27 @@ async fn a_dropped_filter_and_a_removed_consumer_collect_nothing() {
 }
 
 #[tokio::test]
+async fn a_filter_is_dropped_even_if_a_new_cluster_takes_over_the_consumer() {
+    let broker = Broker::start();
+    let (client, mut out) = observe(&broker.url()).await;
+    for filter in ["in/#", "in/+"] {
+        let dir = testkit::temp_dir();
+        let node = lone_node(mqtt(&broker.url()), &dir).await;
+        forward(node.clone(), &[filter]);
+        until_subscribed(&node, &[filter]).await;
+        if filter == "in/+" {
+            client.publish("in/a/b", "dropped").await.unwrap();
+        }
+        for text in ["1", "2"] {
+            client.publish("in/a", text).await.unwrap();
+            assert_eq!(next_text(&mut out).await, text);
+        }
+        assert!(!has_warned(&node, "former filter"));
+        node.shutdown().await.unwrap();
+    }
+}
+
+#[tokio::test]
 async fn every_loss_that_can_be_known_causes_a_warning() {
     for version in [Version::V5, Version::V311] {
         let (mut broker, dir) = (Broker::start(), testkit::temp_dir());

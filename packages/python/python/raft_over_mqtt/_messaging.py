@@ -95,6 +95,11 @@ class Output:
         #: The leader's fencing token.
         self.token: int = event["token"]
 
+    @property
+    def is_active(self) -> bool:
+        """Whether the consumer still has its connection and the lead. If not, the message comes again."""
+        return self._way.engine.is_held(self._delivery["on"])
+
     async def publish(self, topic: str, payload: str | bytes, *, qos: int = 1, retain: bool = False) -> None:
         """Queue a message. The one that is being handled is acknowledged only when the broker has accepted this one."""
         await self._way.ask("publish", topic=topic, payload=payload, qos=qos, retain=retain, **self._delivery)
@@ -140,5 +145,6 @@ class Consumer(_Receiver):
 
 
 async def _call(handler: Callable[[Message, Output], object], message: Message, out: Output) -> None:
-    if inspect.isawaitable(result := handler(message, out)):
+    # The message may have waited for a blocked event loop.
+    if out.is_active and inspect.isawaitable(result := handler(message, out)):
         await result

@@ -247,6 +247,11 @@ class Output:
         #: The leader's fencing token.
         self.token = out.token
 
+    @property
+    def is_active(self) -> bool:
+        """Whether the consumer still has its connection and the lead. Check it between the steps of long work."""
+        return self._out.is_active
+
     def publish(self, topic: str, payload: Data, *, qos: int = 1, retain: bool = False) -> None:
         """Queue a message. This fails once the lead is lost."""
         _wait(self._out.publish(topic, payload, qos=qos, retain=retain))
@@ -555,7 +560,8 @@ class RaftNode(_State[_node.RaftNode]):
             while delivery := _wait(consumer.next()):
                 message, out = delivery
                 try:
-                    handler(message, Output(out))
+                    if out.is_active:
+                        handler(message, Output(out))
                 except Exception as error:
                     _wait(consumer.report(out, error))
                 else:
