@@ -394,11 +394,15 @@ fn connect_v5(connect: &Connect<'_>, codec: &Codec) -> v5::Packet {
         None => v5::ConnectAuth::None,
     };
     let mut properties = v5::ConnectProperties::new();
-    properties.receive_maximum = Some(RECEIVE_MAXIMUM);
     let clean_start = codec.session_expiry.is_none();
     properties.max_packet_size = u32::try_from(codec.max_incoming)
         .ok()
         .filter(|_| clean_start);
+    properties.receive_maximum = Some(if clean_start {
+        RECEIVE_MAXIMUM
+    } else {
+        crate::persistent::WINDOW
+    });
     properties.session_expiry_interval = codec.session_expiry;
     let packet = v5::Connect {
         keep_alive: connect.keep_alive_secs,

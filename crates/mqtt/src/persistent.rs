@@ -9,8 +9,17 @@
 use std::time::Duration;
 
 use crate::codec::Protocol;
-use crate::link::{Event, Link};
+use crate::link::{Event, Link, Stop};
 use crate::queue::Weight;
+
+/// How many messages the broker may send ahead of our PUBACKs (MQTT 5). It is also Mosquitto's default for 3.1.1.
+pub(crate) const WINDOW: u16 = 20;
+
+/// More unread messages than this show that the broker ignores the window. NATS stays just below.
+const FLOOD: usize = 1_024;
+
+/// How many PUBACKs are sent at once during a flood. It must exceed `WINDOW * (WINDOW + 1) / 2`.
+const FLOOD_BATCH: usize = 256;
 
 /// The settings of a persistent session. See [`Options::persistence`](crate::Options::persistence).
 #[derive(Clone, Copy, Debug)]
@@ -42,6 +51,9 @@ pub(crate) struct Persistent {
     /// A session of MQTT 3.1.1 was resumed, and no SUBACK has come yet, so messages come from the broker's queue. aedes
     /// sends those without the DUP flag, and with the RETAIN flag of their publisher.
     is_resuming: bool,
+    /// The PUBACKs that are held back during a flood, oldest first.
+    held: Vec<u16>,
+    was_flooded: bool,
     has_overflowed: bool,
     /// QoS 0 messages that did not fit.
     lost: u64,
@@ -64,11 +76,26 @@ impl Persistent {
         self.failed.is_some()
     }
 
-    /// Returns the next packet to acknowledge, given that the broker has answered the first `answered` publishes.
-    pub(crate) fn next_ack(&self, link: &Link, answered: u64) -> Option<u16> {
+    /// Returns the packets to acknowledge now, given that the broker has answered the first `answered` publishes.
+    ///
+    /// Mosquitto 2.0.11 answers a PUBACK with a whole window of messages, less the number of older ones that are still
+    /// unacknowledged. It would soon have its entire queue in flight, and stall for all clients while it sends that. So a
+    /// broker that floods gets its PUBACKs in batches, newest first, which releases fewer messages than it acknowledges.
+    pub(crate) fn due_acks(&mut self, link: &Link, answered: u64) -> Vec<u16> {
         let accepted = self.failed.map_or(answered, |first| first.min(answered));
-        let ack = link.acks.pop_if(|ack| ack.after <= accepted)?;
-        Some(ack.packet_id)
+        while let Some(ack) = link.acks.pop_if(|ack| ack.after <= accepted) {
+            self.held.push(ack.packet_id);
+        }
+        let is_flooded = link.inbound.len() > FLOOD;
+        self.was_flooded |= is_flooded;
+        let is_ending = self.has_failed() || !matches!(*link.stop.borrow(), Stop::Run);
+        if is_flooded && !is_ending && self.held.len() < FLOOD_BATCH {
+            return Vec::new();
+        }
+        if self.was_flooded {
+            self.held.reverse();
+        }
+        std::mem::take(&mut self.held)
     }
 
     /// Queues an event for the caller without ever waiting for room.

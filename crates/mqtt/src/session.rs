@@ -515,6 +515,8 @@ impl Session {
         self.clock.heard();
         let mut timer = std::pin::pin!(sleep_until(self.clock.next_check(self.is_blocked())));
         loop {
+            // Read first, so that `advance` has released all PUBACKs before a disconnect.
+            let asked = *stop.borrow();
             if let Err(reason) = self.advance(link) {
                 return Ended::Lost(reason);
             }
@@ -523,7 +525,6 @@ impl Session {
                 let detail = Some("it did not accept a message".to_owned());
                 return Ended::Lost(DisconnectReason::ClosedByBroker { detail });
             }
-            let asked = *stop.borrow();
             match asked {
                 Stop::Run => {}
                 Stop::Abandon => return Ended::Stopped,
@@ -612,9 +613,11 @@ impl Session {
             .in_flight
             .front()
             .map_or(self.published, |it| it.number);
-        while let Some(persistent) = &self.persistent
-            && let Some(packet_id) = persistent.next_ack(link, answered)
-        {
+        let due = self
+            .persistent
+            .as_mut()
+            .map(|it| it.due_acks(link, answered));
+        for packet_id in due.into_iter().flatten() {
             self.acknowledge(packet_id)?;
         }
         Ok(())

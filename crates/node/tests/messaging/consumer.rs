@@ -23,7 +23,10 @@ async fn cluster(names: &[&str], version: Version) -> TestCluster {
 }
 
 async fn lone_node(mqtt: Mqtt, dir: &TempDir) -> RaftNode {
-    let node = RaftNode::initialize(mqtt, "a").voters(["a"]).insecure();
+    let node = RaftNode::initialize(mqtt, "a")
+        .voters(["a"])
+        .insecure()
+        .election_timeout(LEASE);
     node.data_dir(dir.path()).start().await.unwrap()
 }
 
@@ -289,6 +292,41 @@ async fn a_backlog_beyond_the_buffer_arrives_once_and_in_order() {
             }
         } => {}
     }
+}
+
+#[tokio::test]
+async fn most_of_a_long_backlog_stays_at_mosquitto() {
+    require_mosquitto!();
+    const BACKLOG: usize = 8_000;
+    let (broker, dir) = (
+        Broker::builder().line("max_queued_messages 10000").start(),
+        testkit::temp_dir(),
+    );
+    let node = lone_node(mqtt(&broker.url()), &dir).await;
+    let (client, mut out) = observe(&broker.url()).await;
+    let consumer = forward(node.clone(), &["in"]);
+    until_subscribed(&node, &["in"]).await;
+    stop(consumer).await;
+    super::faults::send(&client, 0..1_000).await;
+    client.publish("in", "poison").await.unwrap();
+    super::faults::send(&client, 1_000..BACKLOG as u64).await;
+    within(SOON, forward(node.clone(), &["in"]))
+        .await
+        .unwrap()
+        .unwrap_err();
+    for number in 0..1_000 {
+        assert_eq!(next_text(&mut out).await, number.to_string());
+    }
+    let sent = broker
+        .log()
+        .matches("Sending PUBLISH to consumer-test")
+        .count();
+    assert!((1_000..BACKLOG).contains(&sent), "{sent}");
+    // The acknowledgements that were held back have been sent too.
+    let again = node.consume("test", ["in"], async |it, _| {
+        Err(Error::Refused(it.text().into()))
+    });
+    assert_eq!(within(SOON, again).await.unwrap_err().to_string(), "poison");
 }
 
 #[tokio::test]

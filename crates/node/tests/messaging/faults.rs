@@ -101,7 +101,7 @@ impl Plant {
     }
 }
 
-async fn send(sensor: &Messaging, numbers: Range<u64>) {
+pub(super) async fn send(sensor: &Messaging, numbers: Range<u64>) {
     let mut publishes =
         Vec::from_iter(numbers.map(|it| Box::pin(sensor.publish("in", it.to_string()))));
     // The first poll queues a message.
@@ -257,7 +257,7 @@ async fn rabbitmq() {
     }
 }
 
-/// NATS 2.9 repeats a message only after `ack_wait`, so it does not keep the order.
+/// NATS repeats a message only after `ack_wait`, so it does not keep the order. Versions 2.9 and 2.10 fail a long run.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "part of the campaign"]
 async fn nats() {
