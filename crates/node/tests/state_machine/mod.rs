@@ -170,9 +170,10 @@ fn a_submitter_that_sleeps_through_several_trims_gets_its_output() {
     let (runtime, sleepy) = (testkit::runtime(), testkit::runtime());
     let cluster = runtime.block_on(TestCluster::start(NAMES));
     let kv = cluster.node("gw-1").kv();
+    // The one lagging call spans a hundred others.
     let (busy, lagging) = (
         runtime.block_on(counter(&kv)),
-        sleepy.block_on(counter(&kv)),
+        sleepy.block_on(counter(&kv)).with_timeout(100 * SOON),
     );
     let submit_many = |commands| {
         for _ in 0..commands {

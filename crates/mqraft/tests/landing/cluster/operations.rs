@@ -53,6 +53,7 @@ fn a_snapshot_saved_under_load_restores_what_was_acknowledged() {
         (&stale["complete"], &stale["node"]),
         (&Value::from(false), &"gw-2".into())
     );
+    eventually!(|| writer.acknowledged() > 130, "enough for several chunks");
     let (before, saved) = save("last", "");
     assert_eq!(saved["voters"], serde_json::json!(["gw-1", "gw-2", "gw-3"]));
     assert!(

@@ -24,8 +24,8 @@ fn a_running_cluster_does_not_notice() {
 }
 
 fn does_not_notice(bench: &Bench, connection: &str) {
-    let flags = format!("{connection} --requests --mirror door/");
-    let nodes = bench.cluster(&format!("{flags} {LONG_LEASE}"));
+    let flags = format!("{connection} --requests --mirror door/ {LONG_LEASE}");
+    let nodes = bench.cluster(&flags);
     let leads = |node: &&Process| node.log().contains("is_leader is true");
     eventually!(|| nodes.iter().any(|node| leads(&node)));
     bench.run_ok(&format!("put door/1 open {connection}"));
