@@ -324,6 +324,15 @@ impl Lobby {
         }
     }
 
+    /// Whether this node has long waited for another empty node, which may know of keys that this one has not heard of.
+    pub(crate) fn awaits_founder(&self, now: Time) -> bool {
+        let since = self.auto.as_ref().and_then(|signs| signs.listens_since);
+        since.is_some_and(|since| now >= since + self.listening_time(LISTEN_LONG))
+            && self.holds == Holds::Nothing
+            && self.is_for_another()
+            && !self.is_formed_nearby(now)
+    }
+
     fn awaits_voters(&self) -> bool {
         self.auto
             .as_ref()

@@ -195,13 +195,14 @@ impl Replica {
                     | Trouble::KeysOnDisk { .. }
                     | Trouble::Leaderless { .. }
             )
-        ) || self.no_quorum().is_some()
-            && node.is_free_of_keys()
-            && node.cluster_has_keys()
-            && !node
-                .evidence
-                .peers_with_keys()
-                .any(|peer| self.presence.get(peer).is_some())
+        ) || self.lobby.awaits_founder(self.now)
+            || self.no_quorum().is_some()
+                && node.is_free_of_keys()
+                && node.cluster_has_keys()
+                && !node
+                    .evidence
+                    .peers_with_keys()
+                    .any(|peer| self.presence.get(peer).is_some())
     }
 
     /// A session with a broker has begun or ended, or the cluster key has changed.

@@ -214,13 +214,19 @@ impl SplitBrain {
 
     /// The answer to a request for user keys, if they belong to another cluster.
     pub(crate) fn refusal_of_keys(&self, node: &Situation<'_>) -> Option<Answer> {
-        // The first hello of another history lacks the floor of tokens, which tells whether it has taken over.
-        let is_unranked = |(_, it): (_, &ForeignClusterState)| {
-            it.is_fork && it.report.pair.is_some() && it.report.token_floor.is_none()
-        };
-        let may_have_lost = node.rejoins
-            && node.pair_token_floor().is_some()
-            && self.others.leaders().any(is_unranked);
+        // The winner counts even without a leader, since it steps down for a moment to raise its term.
+        let mut forks = self.others.all().filter(|(_, _, it)| it.is_fork);
+        let may_have_lost = forks.any(|(_, _, it)| match it.rank.by_operator() {
+            Some(order) => order.is_lt(),
+            // A first hello lacks the floor of tokens, which tells whether that history has taken over.
+            None => {
+                node.rejoins
+                    && node.pair_token_floor().is_some()
+                    && it.report.is_led
+                    && it.report.pair.is_some()
+                    && it.report.token_floor.is_none()
+            }
+        });
         if self.superior().is_some() || may_have_lost {
             return Some(self.not_while_contested());
         }

@@ -120,8 +120,14 @@ impl Replica {
         if self.split_brain.is_split() {
             return Some(self.split_brain.not_while_contested());
         }
-        // Clients cannot tell two histories of one cluster apart.
-        if let Some((leader, _)) = self.split_brain.senior().filter(|(_, state)| state.is_fork) {
+        // Clients cannot tell two histories of one cluster apart. A node of `elect` is about to join the other one, and
+        // its own program's requests have to wait for that.
+        let waits = self.split_brain.refounds() && operation.uses_user_keys();
+        if let Some((leader, _)) = self
+            .split_brain
+            .senior()
+            .filter(|(_, state)| state.is_fork && !waits)
+        {
             return Some(Answer::NotLeader(Some(leader.to_string())));
         }
         // The cluster's own records stay available, so that its services can stop in order.
