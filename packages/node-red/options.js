@@ -103,6 +103,8 @@ function optionsOf(RED, node, config) {
     ...filled({ failover: failover(config), direct: config.direct }),
     dataDir: dataDir(userDir, config, (line) => node.warn(line)),
     ...(voters.length > 0 ? { voters } : { auto: true }),
+    // Flows from before this field existed lack it.
+    ...(config.elect === true && voters.length === 0 && !config.fence && { elect: true }),
     ...(clusterKey ? { clusterKey } : { insecure: true }),
   };
   if (!options.broker) throw wrong('no broker: choose the MQTT settings of the flow, or give a URL');

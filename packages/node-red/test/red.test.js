@@ -94,6 +94,29 @@ test('of two instances one acts, and the other when it is killed', async () => {
   await client.close();
 });
 
+test('the example fails over between two instances as it is', async () => {
+  const broker = await mosquitto();
+  const instances = [await instance('red-1', broker.url), await instance('red-2', broker.url)];
+  const isReady = ({ texts }) => texts.some((line) => line.includes('the tiebreaker is ready'));
+  await until('either may go on alone', () => instances.every(isReady), 60_000);
+  const client = await RaftClient.connect({ broker: broker.url, cluster: 'node-red', insecure: true });
+  const { leader } = await client.members();
+  const [first, second] = leader === 'red-1' ? instances : instances.reverse();
+  await until('it acts', async () => (await client.get('acts', 'utf8')) === first.name);
+  first.child.kill('SIGKILL');
+  await until('the other acts', async () => (await client.get('acts', 'utf8')) === second.name);
+  await client.close();
+  second.child.kill('SIGKILL');
+});
+
+test('only settings that ask for it use elect', () => {
+  const { optionsOf } = require('node-red-contrib-raft-over-mqtt/options.js');
+  const RED = { settings: { userDir: temporary() } };
+  const elects = (config) => optionsOf(RED, {}, { broker: 'mqtt://127.0.0.1', ...config }).elect === true;
+  const configs = [{}, { elect: true }, { elect: true, voters: 'a' }, { elect: true, fence: 'off' }];
+  assert.deepEqual(configs.map(elects), [false, true, false, false]);
+});
+
 test("an instance uses the flow's broker and TLS settings, and keeps its data below the user directory", async () => {
   const dir = certificates('red');
   const { port } = await tlsMosquitto(dir);
