@@ -15,12 +15,12 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         .start_blocking()?;
 
     // Blocking code cannot be cancelled, so it has to check its leadership between steps.
-    node.lead(|leadership| {
+    node.try_lead(|leadership| {
         while leadership.is_held() {
             println!("{} sees {} nodes", node.name(), node.active_nodes().len());
             println!("{} polls with token {}", node.name(), leadership.token());
             leadership.sleep(Duration::from_secs(1));
         }
-    })?;
-    Ok(())
+        Ok(())
+    })
 }

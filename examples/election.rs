@@ -17,12 +17,12 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         .await?;
 
     // The future is dropped when this node loses the lead, before another node starts its own.
-    node.lead(async |leadership| {
+    node.try_lead(async |leadership| {
         loop {
             // Pass the token to whatever you change, so that it can reject a former leader.
             println!("{} polls with token {}", node.name(), leadership.token());
             tokio::time::sleep(Duration::from_secs(1)).await;
         }
     })
-    .await?
+    .await
 }

@@ -15,27 +15,16 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         .start()
         .await?;
 
-    // Subscribe before reading the list, so that no change falls between the two.
-    let presence = node.presence_manager();
-    let mut changes = presence.changes();
-    for online in presence.active_nodes() {
-        println!("{} is online", online.name);
-    }
-
-    while let Some(change) = changes.next().await {
-        match change {
-            PresenceChange::Event(PresenceEvent::Arrived(other)) => {
+    // Nodes that are already online arrive first.
+    let mut changes = node.presence_manager().changes();
+    while let Some(PresenceChange::Event(event)) = changes.next().await {
+        match event {
+            PresenceEvent::Arrived(other) => {
                 let site = other.tags.get("site").unwrap_or("unknown");
                 println!("{} arrived at site {site}", other.name);
             }
-            PresenceChange::Event(PresenceEvent::Changed(other)) => {
-                println!("{} is now {:?}", other.name, other.role());
-            }
-            PresenceChange::Event(PresenceEvent::Departed(other)) => {
-                println!("{} departed", other.name);
-            }
-            // This loop was too slow, and has to read the list again.
-            PresenceChange::Missed(_) => println!("{} are online", presence.active_nodes_count()),
+            PresenceEvent::Changed(other) => println!("{} is now {:?}", other.name, other.role()),
+            PresenceEvent::Departed(other) => println!("{} departed", other.name),
         }
     }
     Ok(())

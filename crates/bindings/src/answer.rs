@@ -223,6 +223,8 @@ pub enum Event {
     Change { status: StatusInfo },
     /// Another node has `arrived`, `changed` its role, metric or tags, or `departed`.
     Presence { kind: &'static str, node: NodeInfo },
+    /// The node has connected, or lost its connection.
+    Connection { connected: bool },
     /// A line of the node's log, and its level: `info`, `warn` or `error`.
     Log {
         line: String,

@@ -145,10 +145,12 @@ impl Engine {
         }
     }
 
-    /// The work under a claim has failed, and its release follows. No request, since the process may be exiting.
+    /// The work of a claim or worker has failed, and its release follows. No request, since the process may be exiting.
     pub fn crashed(&self, claim: u64) {
-        if let Some(Handle::Claim(claim)) = self.inner.handles.get(claim) {
-            lock(&claim).iter().for_each(Claim::crashed);
+        match self.inner.handles.get(claim) {
+            Some(Handle::Claim(claim)) => lock(&claim).iter().for_each(Claim::crashed),
+            Some(Handle::Worker(worker)) => worker.finish(true),
+            _ => {}
         }
     }
 

@@ -133,7 +133,7 @@ impl Failure {
         } else if let Cluster::Client(client) = cluster
             && let Some(cause) = silence.cause(client).await
         {
-            (self.message, self.names) = (format!("{waited}: "), cause);
+            self.message = format!("{waited}: {cause}");
         }
         self
     }
@@ -176,17 +176,11 @@ impl From<Error> for Failure {
         match error {
             Error::Compacted { oldest } => failure.oldest = Some(oldest),
             Error::NotFormed { missing, .. } => failure.missing = missing,
-            // The library's remedies for these are commands of `mqraft`.
+            // The library's remedy is a command of `mqraft`.
             Error::TimedOut(waited) => {
                 failure.message = format!(
                     "no answer in {waited:?}: is there a leader, and are cluster, prefix and cluster key the right ones?"
                 );
-            }
-            Error::Insecure { broker } => {
-                failure.message =
-                    format!("insecure mode is for a broker on this machine, and {broker} is not: ");
-                failure.names =
-                    "make a key with {generateKey}() and give it to every node".to_owned();
             }
             _ => {}
         }

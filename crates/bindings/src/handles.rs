@@ -54,6 +54,7 @@ pub(crate) enum Handle {
     Session(Arc<Session>),
     Subscription(Arc<tokio::sync::Mutex<Subscription>>),
     Consumer(Arc<Consumer>),
+    Worker(Arc<raft_over_mqtt::Worker>),
 }
 
 impl Handle {
@@ -85,6 +86,7 @@ impl Handle {
                 }
             }
             Handle::Consumer(consumer) => consumer.end().await,
+            Handle::Worker(worker) => worker.finish(false),
             Handle::Watch(..) | Handle::Candidate(_) | Handle::Subscription(_) => {}
         }
         Ok(())

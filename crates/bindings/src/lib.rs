@@ -14,7 +14,6 @@
 //! Start with `request.rs`, which lists the operations. `engine.rs` runs each request in a task,
 //! and `operations.rs` calls the library.
 
-mod abandoned;
 mod answer;
 mod candidate;
 mod claim;
@@ -45,6 +44,7 @@ pub use failure::{Failure, Spelling};
 pub use messaging::MessageInfo;
 pub use node::NodeState;
 pub use options::{HandOverOptions, OneOrMany, Options, SwitchOr};
+pub use raft_over_mqtt::Language;
 pub use request::Request;
 pub use session::SessionEvent;
 

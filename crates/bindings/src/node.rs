@@ -1,8 +1,7 @@
 //! A running node: its events, and how it gives up the lead when its program hangs.
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use raft_over_mqtt::{RaftNode, WarningLimit};
 use serde::Serialize;
@@ -12,8 +11,8 @@ use tokio::task::JoinSet;
 use crate::answer::{Event, NodeInfo, StatusInfo};
 use crate::failure::Failure;
 use crate::options::Options;
+use crate::presence;
 use crate::stall::Stall;
-use crate::{lock, presence};
 
 /// How many events may wait for a slow program. Beyond it log lines and changes are left out.
 const EVENTS: usize = 1_024;
@@ -27,7 +26,6 @@ pub(crate) struct Node {
     events: AsyncMutex<Events>,
     /// The absolute path of the node's data directory, as given or chosen by default.
     pub(crate) data_dir: PathBuf,
-    step_down: Arc<Mutex<StepDown>>,
     _tasks: JoinSet<()>,
 }
 
@@ -59,16 +57,14 @@ impl Node {
         let data_dir = builder.checked_data_dir()?;
         let data_dir = std::path::absolute(&data_dir).unwrap_or(data_dir);
         let raft = builder.start().await?;
-        let step_down = Arc::default();
         let mut tasks = JoinSet::new();
-        tasks.spawn(tell_lead(raft.clone(), events.clone()));
+        tasks.spawn(tell_lead(raft.passive(), events.clone()));
         let (peers, name) = (raft.presence_manager(), options.id()?);
-        tasks.spawn(presence::send_events(peers, name.clone(), presence_events));
+        tasks.spawn(presence::send_events(peers, presence_events));
         let logs = options.log != Some(false);
-        tasks.spawn(tell_changes(raft.clone(), name, events.clone(), logs));
+        tasks.spawn(tell_changes(raft.passive(), name, events.clone(), logs));
         let guard = LeadGuard {
             raft: raft.clone(),
-            step_down: Arc::clone(&step_down),
             stall,
             events,
         };
@@ -77,7 +73,6 @@ impl Node {
             raft,
             events: AsyncMutex::new(Events { own, presence }),
             data_dir,
-            step_down,
             _tasks: tasks,
         })
     }
@@ -105,12 +100,11 @@ impl Node {
     /// Leaves the lead to the other nodes, by default for as long as a candidate of a service does.
     pub(crate) async fn step_down(&self, time: Option<Duration>) -> Result<(), Failure> {
         let time = time.unwrap_or(STEP_DOWN);
-        *lock(&self.step_down) = StepDown(Some((Instant::now(), time)));
         Ok(self.raft.step_down(time).await?)
     }
 
     pub(crate) fn state(&self) -> NodeState {
-        let token = self.raft.fencing_token();
+        let token = self.raft.passive().fencing_token();
         let nodes = self.raft.presence_manager().active_nodes();
         NodeState {
             is_leader: token.is_some(),
@@ -186,7 +180,6 @@ pub(crate) const RELINQUISH: Duration = Duration::from_secs(10);
 /// Gives up the lead of a program that hangs: its work stands still, and another could do it.
 struct LeadGuard {
     raft: RaftNode,
-    step_down: Arc<Mutex<StepDown>>,
     stall: Stall,
     events: mpsc::Sender<Event>,
 }
@@ -205,21 +198,9 @@ impl LeadGuard {
     async fn step_aside(&self) {
         // The program cannot release its claims now, so the transfer waits only for the library's own.
         let _ = self.raft.set_relinquish_timeout(SOON).await;
-        let _ = self.raft.step_down(Duration::MAX).await;
+        self.raft.set_unresponsive(true);
         self.stall.ended().await;
         let _ = self.raft.set_relinquish_timeout(RELINQUISH).await;
-        let remaining = lock(&self.step_down).remaining();
-        let _ = self.raft.step_down(remaining).await;
-    }
-}
-
-/// The program's own last step-down, which a stall must not cut short.
-#[derive(Default)]
-struct StepDown(Option<(Instant, Duration)>);
-
-impl StepDown {
-    fn remaining(&self) -> Duration {
-        let remaining = |(begun, time): (Instant, Duration)| time.saturating_sub(begun.elapsed());
-        self.0.map(remaining).unwrap_or_default()
+        self.raft.set_unresponsive(false);
     }
 }

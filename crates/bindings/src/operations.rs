@@ -8,7 +8,7 @@ use bytes::Bytes;
 use raft_over_mqtt::messaging::PublishOptions;
 use raft_over_mqtt::{
     Client, Contender, Data, Excess, JsonApi, JsonReply, KeyRange, Kv, LeaseId, Progress, Value,
-    Write, WriteAccess, Written,
+    Worker, Write, WriteAccess, Written,
 };
 
 use crate::answer::{Answer, Change, Entry, Event, MemberInfo};
@@ -75,7 +75,8 @@ pub(crate) async fn carry_out(
             return made(Handle::cluster(client, None, stall));
         }
         Operation::RemoveAbandoned { folder } => {
-            let _ = tokio::task::spawn_blocking(move || crate::abandoned::remove(&folder)).await;
+            let _ = tokio::task::spawn_blocking(move || raft_over_mqtt::remove_abandoned(&folder))
+                .await;
             Answer::Nothing
         }
         Operation::Stop | Operation::Release => {
@@ -184,13 +185,12 @@ pub(crate) async fn carry_out(
             let leadership = handles.node(on)?.raft.leadership().await?;
             return Ok(claimed(Claim::on_lead(leadership), number));
         }
-        Operation::ResumeWork => {
-            handles.node(on)?.raft.resume_after_pause().await;
-            Answer::Nothing
-        }
-        Operation::ReportFailure => {
-            handles.node(on)?.raft.report_failure();
-            Answer::Nothing
+        Operation::BeginWork { gives_way } => {
+            let node = &handles.node(on)?.raft;
+            return made(Handle::Worker(Arc::new(match gives_way {
+                true => Worker::giving_way(node).await,
+                false => Worker::keeping_lead(node).await,
+            })));
         }
         Operation::Lock {
             name,

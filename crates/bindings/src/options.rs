@@ -240,7 +240,7 @@ impl Options {
             (Some(text), None, false) => {
                 let file = KeyFile::parse(text);
                 let file = file.map_err(|error| {
-                    Failure::option(&format!("the cluster key cannot be used: {error}"))
+                    Failure::option(&raft_over_mqtt::in_own_terms(&format!("the cluster key cannot be used: {error}")))
                 })?;
                 Ok(file.ring())
             }

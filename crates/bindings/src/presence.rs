@@ -1,66 +1,47 @@
-//! Presence events: the differences between successive lists of a node's peers.
-//!
-//! Events are computed from the peer list, so `nodes()` already shows a change when its listener runs. A program that
-//! falls behind gets the net changes instead of a gap.
+//! Passes the library's presence events on to another language.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
-use raft_over_mqtt::PresenceManager;
+use raft_over_mqtt::presence::{PresenceChange, PresenceEvent, PresenceManager};
 use tokio::sync::mpsc;
-use tokio::time::{sleep, timeout};
 
 use crate::answer::{Event, NodeInfo};
 
-/// The delay between a change and the next comparison, for each node in the list. The library updates a long list less
-/// often than a short one.
-const DELAY_PER_NODE: Duration = Duration::from_micros(200);
-
-/// The longest time between two comparisons, in case the list was updated later than that.
-const RECHECK: Duration = Duration::from_secs(5);
-
-type Peers = BTreeMap<String, NodeInfo>;
-
-/// Sends an event for each other node that arrives, changes or departs, until the node `own_name` stops.
-pub(crate) async fn send_events(
-    presence: PresenceManager,
-    own_name: String,
-    events: mpsc::Sender<Event>,
-) {
-    let mut known = Peers::new();
+/// Sends an event for each other node that arrives, changes or departs, and for this node's connection, until it stops.
+pub(crate) async fn send_events(presence: PresenceManager, events: mpsc::Sender<Event>) {
+    let (mut changes, mut connection) = (presence.changes(), presence.watch_connection());
+    let (mut known, mut connected) = (BTreeMap::new(), false);
     loop {
-        let mut changes = presence.changes();
-        let count = u32::try_from(presence.active_nodes_count()).unwrap_or(u32::MAX);
-        sleep(DELAY_PER_NODE.saturating_mul(count)).await;
-        let nodes = presence.active_nodes().into_iter().map(NodeInfo::from);
-        let peers = nodes.filter(|node| node.name != own_name);
-        let peers: Peers = peers.map(|node| (node.name.clone(), node)).collect();
-        for event in differences(&known, &peers) {
-            if events.send(event).await.is_err() {
-                return;
+        let toggled = async { connection.wait_for(|it| *it != connected).await.is_ok() };
+        let event = tokio::select! {
+            biased;
+            true = toggled => {
+                connected = !connected;
+                Some(Event::Connection { connected })
             }
-        }
-        known = peers;
-        if let Ok(None) = timeout(RECHECK, changes.next()).await {
+            Some(PresenceChange::Event(event)) = changes.next() => translate(&event, &mut known),
+            else => return,
+        };
+        if let Some(event) = event
+            && events.send(event).await.is_err()
+        {
             return;
         }
     }
 }
 
-fn differences(before: &Peers, after: &Peers) -> Vec<Event> {
-    let departed = before
-        .values()
-        .filter(|node| !after.contains_key(&node.name))
-        .map(|node| ("departed", node));
-    let others = after
-        .values()
-        .filter_map(|node| match before.get(&node.name) {
-            None => Some(("arrived", node)),
-            Some(old) => (old != node).then_some(("changed", node)),
-        });
-    let event = |(kind, node): (_, &NodeInfo)| Event::Presence {
-        kind,
-        node: node.clone(),
+/// Returns `None` for a change of fields that [`NodeInfo`] lacks.
+fn translate(event: &PresenceEvent, known: &mut BTreeMap<String, NodeInfo>) -> Option<Event> {
+    let node = NodeInfo::from(event.node().clone());
+    let before = known.insert(node.name.clone(), node.clone());
+    let kind = match event {
+        PresenceEvent::Arrived(_) => "arrived",
+        PresenceEvent::Changed(_) if before.as_ref() == Some(&node) => return None,
+        PresenceEvent::Changed(_) => "changed",
+        PresenceEvent::Departed(_) => {
+            known.remove(&node.name);
+            "departed"
+        }
     };
-    departed.chain(others).map(event).collect()
+    Some(Event::Presence { kind, node })
 }

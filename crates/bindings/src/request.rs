@@ -102,10 +102,10 @@ pub(crate) enum Operation {
     // Claims.
     /// Waits until the node is the only leader.
     Lead,
-    /// The program is about to run the leader's work, also if that has failed before.
-    ResumeWork,
-    /// The leader's work has failed, so another node has to take over.
-    ReportFailure,
+    /// The program is ready to run the leader's work. Releasing the handle finishes the work, and closing it cancels it.
+    BeginWork {
+        gives_way: bool,
+    },
     /// Waits for a place in a lock, or without `wait` takes one only if it is free.
     Lock {
         name: String,

@@ -10,18 +10,6 @@ use tokio::time::Instant;
 /// For how long requests share the result of one survey, which takes an MQTT session.
 const SHARED_FOR: Duration = Duration::from_secs(5);
 
-/// The flags that a survey names, and their options. A flag stands before those that it begins with.
-const OPTIONS: [(&str, &str); 5] = [
-    (
-        " --cluster-key-file",
-        " `{clusterKeyFile}` or `{clusterKey}`",
-    ),
-    (" --cluster", " `cluster`"),
-    (" --prefix", " `prefix`"),
-    (" --insecure", " `insecure`"),
-    (" --trust-broker", " `{trustBroker}`"),
-];
-
 #[derive(Default)]
 pub(crate) struct Silence {
     was_answered: AtomicBool,
@@ -35,7 +23,7 @@ impl Silence {
         self.was_answered.store(true, Ordering::Relaxed);
     }
 
-    /// The cause and the remedy, with the names of options in braces.
+    /// The cause and the remedy.
     pub(crate) async fn cause(&self, client: &Client) -> Option<String> {
         if self.was_answered.load(Ordering::Relaxed) {
             return None;
@@ -48,11 +36,9 @@ impl Silence {
             let cause = client.survey().await.cause();
             *last = Some((Instant::now(), cause));
         }
-        let cause = last.as_ref()?.1.clone()?;
-        Some(
-            OPTIONS
-                .iter()
-                .fold(cause, |text, (flag, option)| text.replace(flag, option)),
-        )
+        last.as_ref()?
+            .1
+            .as_deref()
+            .map(raft_over_mqtt::in_own_terms)
     }
 }

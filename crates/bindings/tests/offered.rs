@@ -46,6 +46,7 @@ builder.rs    one_session         oneSession
 builder.rs    opens_sessions      - for the dashboard of `mqraft`
 builder.rs    log_function        - `log_lines` has the same lines, with their levels
 node.rs       name                - the caller has it
+node.rs       passive             - the events and `status` use it
 node.rs       set_tags            - not yet asked for: `tags` sets them at the start
 node.rs       get_str             get
 node.rs       put_str             put
@@ -93,16 +94,20 @@ node.rs       shutdown            stop
 leadership.rs token               token
 leadership.rs is_held             isHeld
 leadership.rs remaining           - a time that a pause of the event loop makes wrong; the token does not go wrong
+leadership.rs is_stop_requested   signal
+leadership.rs stop_requested      signal
 leadership.rs lost                signal
 leadership.rs leadership          leadership
 elect.rs      elect               elect
 elect.rs      take_over           takeOver
+lead.rs       try_lead            tryLead
+lead.rs       set_unresponsive    stallTimeout
 lead.rs       lead                whileLeader
 lead.rs       while_leader        whileLeader
 lead.rs       spawn_lead          whileLeader
 lead.rs       step_down           stepDown
 lead.rs       report_failure      - whileLeader calls it when its work throws
-lead.rs       resume_after_pause  - whileLeader calls it when it begins
+lead.rs       resume_after_pause  - earlier versions of whileLeader called it
 kv.rs         with_timeout        timeout
 kv.rs         timeout             timeout
 kv.rs         with_timeout_or_longer - for `mqraft run`; a request without a timeout follows the link
@@ -253,6 +258,7 @@ presence.rs   active_nodes        nodes
 presence.rs   active_nodes_count  nodes
 presence.rs   agreed              - nodes tells who is there; `mqraft nodes` what was agreed
 presence.rs   changes             presence
+presence.rs   watch_connection    connection
 presence.rs   next                presence
 agreed.rs     watch               - nodes tells who is there; `mqraft nodes` what was agreed
 agreed.rs     next                - as `watch`

@@ -110,7 +110,7 @@ function drawNode(node) {
   return make("tr", { class: `${node.stopped ? "unknown" : presence} ${node.leads ? "leads" : ""}` },
     make("td", {}, make("span", { class: "name" }, node.name), make("div", { class: "tags" }, ...tags)),
     make("td", { class: "state" }, presence ? `${node.part}, ${node.stopped && node.online === false ? "stopped" : presence}` : `${role(node)}${behind}`),
-    make("td", { class: "number", "data-label": "metric" }, String(node.metric ?? "")),
+    make("td", { class: "number", "data-label": "metric" }, String(node.work ?? node.metric ?? "")),
     make("td", { class: "number internal", "data-label": "log" }, node.log === undefined || node.online === null ? "" : number(node.log)),
     make("td", { class: "version", "data-label": "version" }, node.version ?? ""));
 }

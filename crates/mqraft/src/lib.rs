@@ -57,6 +57,7 @@ use output::Format;
 
 /// The whole program, with the arguments and the environment of this process.
 pub fn main() -> ExitCode {
+    raft_over_mqtt::Language::CommandLine.select();
     let arguments = arguments::own();
     let words = habits::own_words(&arguments);
     let parsed = Cli::parse_lean(&arguments).map_or_else(|| Cli::try_parse_from(&arguments), Ok);

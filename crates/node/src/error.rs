@@ -35,6 +35,7 @@ pub use replica::{
 pub use store::{OpenError, WriteError};
 
 use crate::state_machine::fault::Fault;
+use crate::terms::in_own_terms;
 
 /// The error type of this library. [`Error::kind`] groups its variants.
 #[derive(thiserror::Error)]
@@ -73,23 +74,26 @@ pub enum Error {
     #[error(transparent)]
     Tags(#[from] TagError),
     /// The timeouts are out of range or contradict each other.
-    #[error("{0}")]
+    #[error("{}", in_own_terms(.0))]
     Timing(String),
     /// The settings for voters or the tiebreaker are invalid.
-    #[error("{0}")]
+    #[error("{}", in_own_terms(.0))]
     Voters(String),
     /// The settings for direct connections are invalid, or their port cannot be opened.
-    #[error("{0}")]
+    #[error("{}", in_own_terms(.0))]
     Direct(String),
     /// The frame version is unsupported, or too old for the data directory.
-    #[error("{0}")]
+    #[error("{}", in_own_terms(.0))]
     FrameVersion(String),
     /// A required setting is missing.
-    #[error("{0}")]
+    #[error("{}", in_own_terms(.0))]
     Missing(&'static str),
     /// A remote broker was given without a cluster key.
     #[error(
-        "insecure mode is for a broker on this machine, and {broker} is not: make a cluster key with `mqraft keygen` and give it to every node"
+        "only a broker on this machine can be used without a cluster key, and {broker} is not: {}",
+        in_own_terms(
+            "make a key with `mqraft keygen`, and give it to every node with --cluster-key-file"
+        )
     )]
     Insecure {
         /// The broker.

@@ -20,7 +20,7 @@
 //!         .await?;
 //!
 //!     // The future is dropped before another node starts its own.
-//!     node.lead(async |leadership| loop {
+//!     node.try_lead(async |leadership| loop {
 //!         println!("polling, with fencing token {}", leadership.token());
 //!         tokio::time::sleep(Duration::from_secs(1)).await;
 //!     })
@@ -34,7 +34,7 @@
 //!
 //! | To | See |
 //! |---|---|
-//! | run work on the leader only | [`RaftNode::lead`] |
+//! | run work on the leader only | [`RaftNode::try_lead`] |
 //! | connect with TLS, a password or a cluster key | [`Mqtt`], [`NodeBuilder`], [`config`] |
 //! | publish, subscribe, or handle messages without losing any in a failover | [`messaging`] |
 //! | see which nodes are online | [`presence`] |
@@ -91,6 +91,7 @@ mod recipes;
 mod runtime;
 mod settings;
 mod state;
+mod terms;
 mod timeout;
 
 pub use brokers::connection::Mqtt;
@@ -159,6 +160,7 @@ pub use crate::{
     handle::observer::Observer,
     handle::presence::{PresenceChange, PresenceChanges, PresenceManager},
     handle::status::{Broker, LegacyLed, LegacyStatus},
+    handle::worker::Worker,
     integrations::withdraw::remove_from_home_assistant,
     json_api::{JsonApi, JsonChanges, JsonReply},
     log::LogFunction,
@@ -170,6 +172,7 @@ pub use crate::{
     recipes::lock::{Fence, Held, LockToken, MAX_LOCK_NAME},
     recipes::session::Session,
     recipes::work::{Assignment, Work},
+    runtime::abandoned::remove_abandoned,
     runtime::fence::fence_process_group,
     service::candidate::Candidate,
     service::drill::GivenDrill,
@@ -181,6 +184,7 @@ pub use crate::{
     state::agreed::{AgreedChange, AgreedChanges, AgreedMembers},
     state::import::Imported,
     state::kv::{Granted, Kv, Watch},
+    terms::{Language, in_own_terms},
     timeout::Timeout,
 };
 #[doc(hidden)]

@@ -7,11 +7,7 @@
 //! use raft_over_mqtt::presence::{PresenceChange, PresenceEvent};
 //!
 //! # async fn example(node: raft_over_mqtt::RaftNode) {
-//! let presence = node.presence_manager();
-//! let mut changes = presence.changes(); // subscribe first, so that nothing is missed
-//! for online in presence.active_nodes() {
-//!     println!("{} is online", online.name);
-//! }
+//! let mut changes = node.presence_manager().changes();
 //! while let Some(change) = changes.next().await {
 //!     match change {
 //!         PresenceChange::Event(PresenceEvent::Arrived(other)) => println!("{} arrived", other.name),

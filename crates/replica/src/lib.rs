@@ -60,12 +60,12 @@ pub use presence::agreed::{Agreed, AgreedNode, AgreedRole};
 pub use presence::observer::{Observer, ObserverInput};
 pub use presence::session_plan::SessionPlan;
 pub use presence::survey::Survey;
-pub use presence::{ActiveNode, MAX_NODES, PresenceEvent, PresenceRole};
+pub use presence::{ActiveNode, Interest, MAX_NODES, PresenceEvent, PresenceRole};
 pub use replica::{
     Autopilot, Availability, Backlog, Bequest, Config, Effect, Environment, Event, Gatherings,
     HandOver, Input, LeaderTask, Limit, Part, RecordLease, Replica, ServiceRecords, Sizes,
-    StartError, StopReason, TaskEnd, TooShort, TransferReason, VoterState, Work, WorkHistory,
-    WriteId,
+    StartError, StopReason, TaskEnd, TooShort, TransferReason, VoterState, Work, WorkEnd,
+    WorkHistory, WorkRecord, WriteId,
 };
 pub use state::bounds::{
     Bounds, KEPT_BYTES, MAX_HISTORY, MAX_HISTORY_BYTES, MAX_STATE_BYTES, SNAPSHOT_BYTES,

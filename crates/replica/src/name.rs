@@ -106,6 +106,9 @@ impl Metric {
     /// Published by a node whose work has failed. It is worse than [`Metric::STEPPED_DOWN`].
     pub const FAILED: Metric = Metric(1e308);
 
+    /// The rank of a node without work, between the two above. It is never published.
+    pub(crate) const IDLE: Metric = Metric(5e307);
+
     /// Validates a metric.
     ///
     /// # Errors
@@ -138,6 +141,17 @@ impl Metric {
         self.0.to_bits() != 0
     }
 
+    /// Returns the meaning of a reserved metric: "stepped down" or "failed".
+    pub fn meaning(self) -> Option<&'static str> {
+        let reserved = [
+            (Metric::STEPPED_DOWN, "stepped down"),
+            (Metric::FAILED, "failed"),
+        ];
+        reserved
+            .into_iter()
+            .find_map(|(metric, word)| (self == metric).then_some(word))
+    }
+
     /// By how much `other` is better. The difference between two classes is infinite.
     pub(crate) fn behind(self, other: Metric) -> f64 {
         match self.class().cmp(&other.class()) {
@@ -150,7 +164,8 @@ impl Metric {
     /// Orders the kinds of metric, best first.
     fn class(self) -> u8 {
         match self.0 {
-            value if value == Metric::FAILED.0 => 3,
+            value if value == Metric::FAILED.0 => 4,
+            value if value == Metric::IDLE.0 => 3,
             value if value == Metric::STEPPED_DOWN.0 => 2,
             _ => u8::from(!self.is_set()),
         }

@@ -289,6 +289,13 @@ pub enum Trouble {
         /// How much of what users' keys may take is taken, at least.
         percent: u8,
     },
+    /// The leader's program has cancelled its work, and keeps the lead.
+    WorkCancelled {
+        /// A node that could do the work.
+        waiting: Name,
+    },
+    /// The program has restarted its work after a failure, and the back-off has not passed.
+    WorkFailedLately,
     /// The disk finishes no write.
     HungDisk,
     /// The disk still takes what the log needs, and may soon not.
@@ -656,6 +663,16 @@ impl Trouble {
             Trouble::Filling { percent } => Problem::new(
                 format!("the cluster's state is {percent} % full"),
                 "delete keys that are no longer needed. Once it is full, writes that would make it larger are refused",
+            ),
+            Trouble::WorkCancelled { waiting } => Problem::new(
+                format!(
+                    "no node is working: this node still leads although its work was cancelled, and {waiting} is waiting"
+                ),
+                "Start the work again or step down, or use `try_lead`, which gives way when it is cancelled",
+            ),
+            Trouble::WorkFailedLately => Problem::new(
+                "its work has failed lately, so for up to 5 min it leads only if no other node can",
+                "Look for the cause in the program's log",
             ),
             Trouble::HungDisk => Problem::new(
                 "the disk with the data directory has not finished a write for 10 s: this node confirms nothing meanwhile, so its vote is missing",

@@ -293,6 +293,7 @@ impl ClusterFacts {
         let (faulty, others): (Vec<_>, Vec<_>) = services.partition(|it| it.state.is_fault());
         let of_service = |service: &ServiceStatus| service.findings(self, now_ms);
         let mut findings: Vec<Finding> = faulty.into_iter().flat_map(of_service).collect();
+        findings.extend(self.failed_work());
         findings.extend(self.node_findings(voters, true));
         findings.extend(site.broken_paths());
         findings.extend(others.into_iter().flat_map(of_service));
@@ -321,6 +322,32 @@ impl ClusterFacts {
         };
         findings.push(Finding::new(headline, remedy));
         findings
+    }
+
+    /// The programs whose work has failed or hangs. Such a node leads only if no other can.
+    fn failed_work(&self) -> Option<Finding> {
+        let failed = self
+            .nodes
+            .iter()
+            .filter(|it| it.status.metric == replica::Metric::FAILED.value());
+        let failed: Vec<&str> = failed.map(|it| it.status.node.as_str()).collect();
+        let names = match failed.len() {
+            0 => return None,
+            1..=5 => failed.join(", "),
+            count => format!("{count} nodes"),
+        };
+        let headline = match self
+            .leader
+            .as_deref()
+            .is_some_and(|it| failed.contains(&it))
+        {
+            true => format!("no node is working, since the work has failed on {names}"),
+            false => format!("the work has failed on {names}"),
+        };
+        Some(Finding::new(
+            headline,
+            "look for the cause in the program's log, and start the work again",
+        ))
     }
 
     /// The nodes that are missing, and the problems that the others report.

@@ -947,6 +947,7 @@ fn client_input(input: Input) -> ClientInput {
         | Input::Disk(_)
         | Input::SetMetric(_)
         | Input::SetAvailability(_)
+        | Input::SetInterest(_)
         | Input::Relinquished
         | Input::Leave
         | Input::Shutdown => ClientInput::Tick,

@@ -30,7 +30,7 @@ async function main() {
   });
   const server = app.listen(Number(PORT), () => console.log(JSON.stringify({ port: server.address().port })));
 
-  await node.whileLeader(async (signal) => {
+  await node.tryLead(async (signal) => {
     for await (const _ of setInterval(1_000, undefined, { signal })) await send(node);
   });
 }

@@ -395,6 +395,8 @@ export interface NodeEvents {
   change: [status: Status];
   /** Another node came online, changed its role, metric or tags, or went offline. Those already online arrive first. */
   presence: [kind: 'arrived' | 'changed' | 'departed', node: ActiveNode];
+  /** This node has connected, or lost its connection. Until it is back, `nodes()` may be outdated. */
+  connection: [connected: boolean];
   /** It stopped by itself. */
   error: [error: RaftError];
   /** It has stopped. */
@@ -431,12 +433,14 @@ export class RaftNode extends State<NodeEvents> {
   /** Waits until it leads. A transfer aborts the claim's signal, and then waits up to 10 s for its `release()`. */
   leadership(options?: Cancel): Promise<Claim>;
   /**
-   * Runs `work` while this node is the only leader. Its signal is aborted when that is lost; once it has ended, it
-   * begins anew when the node leads again, until it ends by itself. Fails with `CLOSED` once the node has stopped.
+   * Runs `work` whenever this node leads, and resolves when the work returns by itself or the node is stopped. Its
+   * signal is aborted when the lead is lost, and a planned hand-over then waits up to 10 s for the work to return.
    *
-   * If `work` throws, this rejects and another node takes over. This node then leads only if no other can, until
-   * `whileLeader` is called again and a back-off has passed.
+   * Before this call and after its end, the node leaves the lead to nodes that have work. If `work` throws, this
+   * rejects, and the node also stays behind the others for a back-off, which outlasts a restart.
    */
+  tryLead<T>(work: (signal: AbortSignal, token: number) => T | Promise<T>, options?: Cancel): Promise<T | undefined>;
+  /** Like {@link tryLead}, but keeps the lead unless `work` throws, and fails with `CLOSED` once the node has stopped. */
   whileLeader<T>(work: (signal: AbortSignal, token: number) => T | Promise<T>, options?: Cancel): Promise<T>;
   /**
    * Calls `handler` for each message, on the leader only, at least once and in order. It resolves when the node stops.

@@ -19,7 +19,7 @@ const EVENT_ARGUMENTS = {
   leader: ['token'],
   follower: [],
   change: ['status'],
-  presence: ['kind', 'node'],
+  connection: ['connected'],
   stalled: ['stalled'],
 };
 
@@ -38,6 +38,12 @@ class RaftNode extends State {
   #failure;
   /** A promise of the end, once it was asked for. */
   #stopping;
+  /** The sum of the presence events so far, keyed by name. */
+  #peers = new Map();
+  /** Presence listeners that have yet to hear of those nodes. */
+  #lateListeners = [];
+  /** The handles of the running calls of `tryLead` and `whileLeader`. */
+  #workers = new Set();
 
   constructor(options, id) {
     super();
@@ -95,12 +101,50 @@ class RaftNode extends State {
     this.#failure = undefined;
     this.stallTimeout = typeof stallTimeout === 'number' ? stallTimeout : undefined;
     begin(this);
+    this.#declareInterest();
     this.#ended = this.#tell(handle);
     return handle;
   }
 
+  on(event, listener) {
+    super.on(event, listener);
+    this.#declareInterest();
+    // `once` passes a wrapper, and waits for the next change.
+    if (event === 'presence' && !listener.listener) {
+      this.#lateListeners.push(listener);
+      queueMicrotask(() => this.#replayArrivals());
+    }
+    return this;
+  }
+
+  addListener(event, listener) {
+    return this.on(event, listener);
+  }
+
+  /** A program that listens for the lead may act on it, like one that polls. */
+  #declareInterest() {
+    if (this.listenerCount('leader') + this.listenerCount('change') > 0) this.isLeader();
+  }
+
+  #replayArrivals() {
+    for (const listener of this.#lateListeners.splice(0)) {
+      for (const peer of this.#peers.values()) {
+        if (this.listeners('presence').includes(listener)) tell(() => listener.call(this, 'arrived', peer));
+      }
+    }
+  }
+
+  #emitPresence({ kind, node }) {
+    this.#replayArrivals();
+    if (kind === 'departed') this.#peers.delete(node.name);
+    else this.#peers.set(node.name, node);
+    tell(() => this.emit('presence', kind, node));
+  }
+
   /** Makes events of what the node tells. */
   async #tell(handle) {
+    // After a restart, the list begins empty.
+    for (const node of [...this.#peers.values()]) this.#emitPresence({ kind: 'departed', node });
     for (;;) {
       const { event, ...told } = await ask({ op: 'event', on: handle }, { background: true });
       if (event === 'ended') {
@@ -115,6 +159,7 @@ class RaftNode extends State {
         return;
       }
       if (event === 'log') this._log(told);
+      else if (event === 'presence') this.#emitPresence(told);
       else tell(() => this.emit(event, ...EVENT_ARGUMENTS[event].map((field) => told[field])));
     }
   }
@@ -200,18 +245,57 @@ class RaftNode extends State {
     return new Claim(await this._ask({ op: 'lead' }, options));
   }
 
-  /** Runs `work(signal, token)` while this node is the only leader. If it throws, another node takes over. */
+  /** Runs `work(signal, token)` whenever this node leads. Another node takes over however this call ends. */
+  async tryLead(work, options) {
+    return this.#work(work, options, true);
+  }
+
+  /** The same, but the node keeps the lead unless the work throws. */
   async whileLeader(work, options) {
+    return this.#work(work, options, false);
+  }
+
+  async #work(work, options, givesWay) {
     checkWork(work);
     const given = known(options, []);
-    // If the node does not run, `leadership` says so or waits for it.
-    await this._ask({ op: 'resumeWork' }).catch(() => {});
+    let worker = {};
+    const close = () => this.#workers.delete(worker.handle) && native().close(worker.handle);
+    // A node of the 1.2.1 API may restart meanwhile. If the node does not run, `leadership` says so or waits for it.
+    const declare = async () => {
+      if (worker.handle && worker.on === this.#handle) return;
+      const begun = await this._ask({ op: 'beginWork', givesWay }).catch(() => {});
+      if (!begun) return;
+      close();
+      worker = { handle: begun.handle, on: this.#handle };
+      this.#workers.add(worker.handle);
+    };
+    let isStopped = false;
+    const claim = async () => {
+      await declare();
+      const lead = await this.leadership(given).catch((error) => {
+        isStopped = error?.code === 'CLOSED' && !this.#failure;
+        throw error;
+      });
+      await declare();
+      return lead;
+    };
     try {
-      return await whileHeld(() => this.leadership(given), work, given.signal);
+      const result = await whileHeld(claim, work, given.signal);
+      if (worker.handle) await ask({ op: 'release', on: worker.handle });
+      return result;
     } catch (error) {
-      if (!given.signal?.aborted) await this._ask({ op: 'reportFailure' }).catch(() => {});
+      if (worker.handle && isStopped && givesWay) return undefined;
+      if (worker.handle && !isStopped && !given.signal?.aborted) native().crashed(worker.handle);
       throw error;
+    } finally {
+      close();
     }
+  }
+
+  /** The process exits with an error. On the leader, that counts as a failure of its work. */
+  _crashed() {
+    const [worker] = this.#workers;
+    if (worker !== undefined && this.isLeader()) native().crashed(worker);
   }
 
   /** Calls `handler(message, out)` for each message while this node leads. If it throws, another node takes over. */

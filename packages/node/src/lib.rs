@@ -39,6 +39,7 @@ impl Engine {
             .build_threadsafe_function::<Reply>()
             .weak::<true>()
             .build_callback(|context| context.env.to_js_value(&context.value))?;
+        bindings::Language::JavaScript.select();
         let engine = bindings::Engine::new(str::to_owned, move |outcome| {
             // Without a JavaScript thread there is no receiver.
             let _ = told.call(outcome, ThreadsafeFunctionCallMode::NonBlocking);

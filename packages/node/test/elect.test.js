@@ -1,6 +1,7 @@
 // `RaftNode.elect`, and what becomes of the lead when the leader's work fails, ends or steps down.
 
 const assert = require('node:assert/strict');
+const { spawn } = require('node:child_process');
 const { once } = require('node:events');
 const fs = require('node:fs');
 const path = require('node:path');
@@ -64,6 +65,45 @@ describe('elect', { concurrency: 4 }, () => {
       assert.ok(token > before);
     });
   }
+
+  test('the best node leads only while it is in tryLead, or listens for the lead', async (t) => {
+    const cluster = `c${++clusters}`;
+    const [a, b, c] = await Promise.all(
+      [...'abc'].map((name, at) => RaftNode.elect(broker.url, name, { cluster, metric: at + 1 })),
+    );
+    t.after(() => Promise.all([a, b, c].map((node) => node.stop())));
+    const standby = c.tryLead((signal) => once(signal, 'abort'));
+    await until('the only node with work leads', () => c.status().isLeader);
+    assert.equal(await a.tryLead(() => 'done'), 'done');
+    await until('it leads again', () => c.status().isLeader);
+    await once(b, 'leader', { signal: AbortSignal.timeout(30_000) });
+    await c.stop();
+    assert.equal(await standby, undefined);
+  });
+
+  test('an exit with an error during the work brings a back-off after the restart', async (t) => {
+    const start = [broker.url, 'a', { cluster: `c${++clusters}`, dataDir: temporary(), stderrWarnings: false }];
+    const program = `require('node-raft-over-mqtt').RaftNode.elect(...${JSON.stringify(start)})
+      .then((node) => node.tryLead(() => process.exit(3)))`;
+    const [code] = await once(spawn(process.execPath, ['-e', program], { cwd: __dirname }), 'exit');
+    assert.equal(code, 3);
+    const node = await RaftNode.elect(...start);
+    t.after(() => node.stop());
+    await until('it backs off', () => node.status().trouble?.includes('failed lately'));
+  });
+
+  test('a late listener hears of the nodes that are online, and of a lost connection', async (t) => {
+    const own = await mosquitto();
+    const [a] = await pair(t, {}, own.url);
+    const heard = [];
+    a.on('presence', (kind, { name }) => heard.push(`${name} ${kind}`));
+    a.on('connection', (connected) => heard.push(connected));
+    await own.stop();
+    await until('the loss', () => heard.includes(false));
+    await own.start();
+    await until('the return', () => heard.includes(true));
+    assert.equal(heard[0], 'b arrived');
+  });
 
   test('work that returns or is cancelled keeps the lead', async (t) => {
     const [a] = await pair(t);

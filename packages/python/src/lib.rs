@@ -60,6 +60,7 @@ impl Engine {
         wake.set_nonblocking(true)?;
         let answers = Answers::default();
         let told = Arc::clone(&answers);
+        bindings::Language::Python.select();
         let engine = bindings::Engine::new(spelling, move |outcome| {
             lock(&told).push_back(outcome);
             // If it is full, Python is awake already.

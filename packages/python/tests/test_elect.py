@@ -47,6 +47,38 @@ def test_work_that_raises_gives_up_the_lead_until_it_is_started_again(cluster, o
         assert best.while_leader(lambda _: "again") == "again"
 
 
+def test_the_best_node_leads_only_while_it_is_in_try_lead(cluster):
+    async def main():
+        began, connections = asyncio.Queue(), []
+
+        def work_on(node, name):
+            async def work(_):
+                began.put_nowait(name)
+                await asyncio.Event().wait()
+
+            return asyncio.create_task(node.try_lead(work))
+
+        async with RaftNode.elect(**cluster, id="a", metric=10, on_connection=connections.append) as a:
+            async with RaftNode.elect(**cluster, id="b", metric=20) as b:
+                standby = work_on(b, "b")
+                assert await began.get() == "b"
+                best = work_on(a, "a")
+                assert await began.get() == "a"
+                best.cancel()
+                assert await began.get() == "b"
+            assert await standby is None
+            assert connections == [True]
+
+    asyncio.run(asyncio.wait_for(main(), 60))
+
+
+def test_the_back_off_outlasts_a_restart(cluster):
+    with pytest.raises(ZeroDivisionError), sync.RaftNode.elect(**cluster, id="a") as node:
+        node.try_lead(lambda _: 1 / 0)
+    with sync.RaftNode.elect(**cluster, id="a") as node:
+        until("it backs off", lambda: "failed lately" in (node.status().trouble or ""))
+
+
 def test_a_new_node_waits_for_stored_keys_until_it_takes_over(cluster):
     with sync.RaftNode.elect(**cluster, id="a") as old:
         until("it leads", old.is_leader)

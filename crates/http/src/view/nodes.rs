@@ -118,6 +118,10 @@ impl Nodes {
             if self.leader.as_ref() == Some(&name) {
                 row.insert("leads".to_owned(), true.into());
             }
+            let meaning = row
+                .get("metric")
+                .and_then(|it| Metric::new(it.as_f64()?).ok()?.meaning());
+            row.extend(meaning.map(|it| ("work".to_owned(), it.into())));
             row.entry("part").or_insert("observer".into());
             (name, Value::Object(row))
         });

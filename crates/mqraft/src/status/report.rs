@@ -110,9 +110,11 @@ fn versions_line<'a>(nodes: impl IntoIterator<Item = (&'a str, &'a str)>) -> Opt
 
 /// A metric in a table: a node without one ranks behind all that have one, so it is no number.
 pub(crate) fn shown_metric(metric: Option<f64>) -> String {
+    if let Some(meaning) = metric.and_then(|it| raft_over_mqtt::Metric::new(it).ok()?.meaning()) {
+        return meaning.to_owned();
+    }
     match metric {
         None => "-".to_owned(),
-        // A node that has stepped down has a metric of over 300 digits.
         Some(metric) if metric.abs() >= 1e16 => format!("{metric:e}"),
         Some(metric) => metric.to_string(),
     }

@@ -68,9 +68,13 @@ impl fmt::Debug for Leadership<'_> {
     }
 }
 
-pub(super) fn lead<T>(driver: &Driver, mut work: impl FnMut(&Leadership<'_>) -> T) -> Result<T> {
+pub(super) fn lead<T>(
+    driver: &Driver,
+    worker: &Worker,
+    mut work: impl FnMut(&Leadership<'_>) -> T,
+    is_failure: fn(&T) -> bool,
+) -> Result<T> {
     let node = &driver.node;
-    let _worker = driver.runtime.block_on(Worker::begin(node));
     loop {
         let leadership = Leadership {
             leadership: driver.runtime.block_on(node.leadership())?,
@@ -80,7 +84,8 @@ pub(super) fn lead<T>(driver: &Driver, mut work: impl FnMut(&Leadership<'_>) -> 
         };
         let done = work(&leadership);
         if leadership.is_held() {
-            return Ok(node.finish(done));
+            worker.finish(is_failure(&done));
+            return Ok(done);
         }
     }
 }

@@ -9,11 +9,12 @@
 //!
 //! fn main() -> raft_over_mqtt::Result<()> {
 //!     let node = RaftNode::elect("mqtt://127.0.0.1", "gw-1")?.start_blocking()?;
-//!     node.lead(|leadership| {
+//!     node.try_lead(|leadership| {
 //!         while leadership.is_held() {
 //!             println!("polling, with {} nodes online", node.active_nodes().len());
 //!             leadership.sleep(Duration::from_secs(1));
 //!         }
+//!         Ok(())
 //!     })
 //! }
 //! ```

@@ -9,10 +9,12 @@ use replica::{ActiveNode, KeyRange, KeyValue, Transacted, Transaction, Written};
 use crate::blocking::changes::{PresenceChanges, Watch};
 use crate::blocking::driver::Driver;
 use crate::blocking::leadership::{self, Leadership};
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::handle::builder::NodeBuilder;
+use crate::handle::lead::{is_err, unless_closed};
 use crate::handle::node;
 use crate::handle::status::Status;
+use crate::handle::worker::Worker;
 
 /// A node that runs on its own thread, from [`NodeBuilder::start_blocking`].
 ///
@@ -38,20 +40,36 @@ impl NodeBuilder {
 }
 
 impl RaftNode {
-    /// Calls `work` on this thread whenever the node becomes leader, and returns its result once it finishes.
+    /// Calls `work` on this thread whenever the node becomes leader, until it returns or the node is shut down.
     ///
     /// **Blocking code cannot be cancelled.** The work must check [`Leadership::is_held`] between its steps, and return
     /// when that is false. Its result is then discarded, and it is called again when the node next leads. A step that
     /// outlasts the lease can overlap with the next leader, so protect shared resources with [`Leadership::token`].
     ///
     /// Another node takes over if the work panics or returns an `Err`, as with the async
-    /// [`lead`](crate::RaftNode::lead). It also does if the work goes longer than the
+    /// [`try_lead`](crate::RaftNode::try_lead). It also does if the work goes longer than the
     /// [`stall_timeout`](NodeBuilder::stall_timeout), 8 s by default, without checking its leadership.
+    ///
+    /// # Errors
+    /// Returns the work's error, or the error that has stopped the node.
+    pub fn try_lead<E: From<Error>>(
+        &self,
+        work: impl FnMut(&Leadership<'_>) -> std::result::Result<(), E>,
+    ) -> std::result::Result<(), E> {
+        let worker = self.block_on(Worker::giving_way(self.as_async()));
+        unless_closed(leadership::lead(&self.driver, &worker, work, |done| {
+            done.is_err()
+        }))?
+        .unwrap_or(Ok(()))
+    }
+
+    /// Like [`try_lead`](Self::try_lead), for work with any result. The node keeps the lead if the work succeeds.
     ///
     /// # Errors
     /// Fails if the node stops before the work finishes.
     pub fn lead<T>(&self, work: impl FnMut(&Leadership<'_>) -> T) -> Result<T> {
-        leadership::lead(&self.driver, work)
+        let worker = self.block_on(Worker::keeping_lead(self.as_async()));
+        leadership::lead(&self.driver, &worker, work, is_err)
     }
 
     /// Returns this node's name.

@@ -6,7 +6,10 @@
 pub(crate) mod client_id;
 pub(crate) mod common_name;
 pub(crate) mod connection;
+pub(crate) mod flag_topics;
 pub(crate) mod forbidden_topics;
+pub(crate) mod identity;
+pub(crate) mod inspection;
 pub(crate) mod links;
 pub(crate) mod setup;
 pub(crate) mod topic_watch;

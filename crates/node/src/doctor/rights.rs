@@ -7,7 +7,7 @@
 use integrations::request_filter;
 use replica::{Name, Topics};
 
-use super::tiebreaker::SYSTEM_TOPICS;
+use crate::brokers::identity::SYSTEM_TOPICS;
 use crate::brokers::setup::checked;
 use crate::error::Result;
 

@@ -11,29 +11,7 @@ use tokio::time::Instant;
 
 use super::retained::FIRST_PAUSE;
 use super::{AsTiebreaker, Examination, Finding, News, Step, TestSession};
-
-/// Hosted services that run as clusters, by a part of their host names.
-const CLUSTERED: [(&str, &str); 11] = [
-    ("-ats.iot.", "AWS IoT Core"),
-    (".ts.eventgrid.azure.net", "Azure Event Grid"),
-    (".azure-devices.net", "Azure IoT Hub"),
-    (".hivemq.cloud", "HiveMQ Cloud"),
-    ("broker.hivemq.com", "HiveMQ"),
-    (".emqxsl.com", "EMQX Serverless"),
-    (".emqxsl.cn", "EMQX Serverless"),
-    (".emqxcloud.com", "EMQX Cloud"),
-    (".emqx.cloud", "EMQX Cloud"),
-    ("broker.emqx.io", "EMQX"),
-    ("mqtt.flespi.io", "flespi"),
-];
-
-/// Where Mosquitto retains its version and the state of each bridge, and EMQX the names of its nodes.
-const VERSION: &str = "$SYS/broker/version";
-const BRIDGES: &str = "$SYS/broker/connection/+/state";
-const EMQX_NODES: &str = "$SYS/brokers";
-
-/// The topics that the doctor has to read. Mosquitto withholds them silently unless its access list allows them.
-pub(super) const SYSTEM_TOPICS: [&str; 3] = [VERSION, BRIDGES, EMQX_NODES];
+use crate::brokers::identity::{EMQX_NODES, SYSTEM_TOPICS, clustered_service, identify};
 
 /// How long the doctor waits for the list of nodes after its subscription is granted.
 const NODES_PATIENCE: Duration = Duration::from_millis(500);
@@ -42,12 +20,6 @@ const NODES_PATIENCE: Duration = Duration::from_millis(500);
 const ROUNDS: u8 = 3;
 
 const WHAT: &str = "the tiebreaker's flags";
-
-fn clustered_service(url: &str) -> Option<&'static str> {
-    let url = url.to_ascii_lowercase();
-    let known = CLUSTERED.iter().find(|(host, _)| url.contains(host));
-    known.map(|(_, service)| *service)
-}
 
 impl Examination {
     pub(super) async fn check_tiebreaker(&mut self) -> Step<()> {
@@ -84,25 +56,7 @@ impl Examination {
         if kept.is_empty() {
             kept.extend(self.read_emqx_nodes().await?);
         }
-        let said = |topic: &str| {
-            let message = kept.iter().find(|message| message.topic == topic)?;
-            Some(String::from_utf8_lossy(&message.payload).into_owned())
-        };
-        let short = |text: &str| service::short_line(text, 80);
-        let mut findings = vec![match (said(VERSION), said(EMQX_NODES)) {
-            (_, Some(nodes)) if nodes.contains(',') => {
-                AsTiebreaker::Clustered(format!("EMQX with the nodes {}", short(&nodes)))
-            }
-            (Some(version), _) if version.starts_with("mosquitto") => {
-                AsTiebreaker::OneProcess(short(&version))
-            }
-            (_, Some(_)) => AsTiebreaker::OneNodeRunning("EMQX".to_owned()),
-            _ => AsTiebreaker::Unknown,
-        }];
-        let bridges = kept.iter().filter(|kept| kept.topic.ends_with("/state"));
-        let bridges = bridges.count();
-        findings.extend((bridges > 0).then_some(AsTiebreaker::Bridged(bridges)));
-        Ok(findings)
+        Ok(identify(&kept))
     }
 
     /// Subscribes to EMQX's list of nodes alone, and waits for it.

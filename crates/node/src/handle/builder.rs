@@ -335,11 +335,13 @@ impl NodeBuilder {
         self
     }
 
-    /// Sets how long the work in [`RaftNode::lead`] may block its thread before another node takes over. The default is
+    /// Sets how long the work in [`RaftNode::try_lead`] may block its thread before another node takes over. The default is
     /// 8 s, and `None` or zero allows any time.
     ///
-    /// A blocked call cannot be interrupted, so it may still be running when the next leader starts. Move work that blocks
-    /// on purpose to `tokio::task::spawn_blocking`.
+    /// A blocked call cannot be interrupted, so it may still be running when the next leader starts. So may a thread of
+    /// `spawn_blocking`, which outlives the future that awaits it. Give such a thread one short step at a time, and check
+    /// [`is_stop_requested`](crate::Leadership::is_stop_requested) before each, so that a hand-over waits for it. Only the
+    /// fencing token protects against a step that outlasts the lease.
     pub fn stall_timeout(mut self, timeout: impl Into<Option<Duration>>) -> NodeBuilder {
         self.stall_timeout = timeout.into().filter(|timeout| !timeout.is_zero());
         self

@@ -29,8 +29,9 @@ impl RaftNode {
     ///
     /// # async fn example() -> raft_over_mqtt::Result<()> {
     /// let node = RaftNode::elect("mqtt://127.0.0.1", "gw-1")?.metric(10.0).start().await?;
-    /// node.lead(async |leadership| {
+    /// node.try_lead(async |leadership| {
     ///     println!("gw-1 leads, with fencing token {}", leadership.token());
+    ///     std::future::pending().await // your work
     /// })
     /// .await
     /// # }

@@ -15,45 +15,85 @@ use crate::handle::node::RaftNode;
 use crate::handle::worker::Worker;
 use crate::state::command::Command;
 
-/// The pause before work that has failed starts again. It lets a hand-over begin, and keeps a retry loop from spinning.
-const RETRY_PAUSE: Duration = Duration::from_millis(250);
-
 impl RaftNode {
-    /// Runs `work` whenever this node is the leader, and returns its result once it finishes.
+    /// Runs `work` whenever this node is the leader, until the work returns or the node is shut down.
     ///
-    /// If the node loses the lead, the future is dropped at its next `.await`. `work` is called again when the node next
-    /// leads.
+    /// If the node loses the lead, the future is dropped at its next `.await`, and `work` is called again when the node
+    /// next leads. Work that checks [`Leadership::is_stop_requested`] can finish its step before a planned hand-over.
     ///
     /// ```no_run
-    /// # async fn example(node: raft_over_mqtt::RaftNode) -> raft_over_mqtt::Result<()> {
-    /// let mut times = 0;
-    /// node.lead(async |leadership| {
-    ///     times += 1;
-    ///     println!("for the {times}th time, with token {}", leadership.token());
+    /// # async fn example(node: raft_over_mqtt::RaftNode) -> std::io::Result<()> {
+    /// node.try_lead(async |leadership| {
+    ///     while !leadership.is_stop_requested() {
+    ///         let reading = tokio::task::spawn_blocking(|| std::fs::read("/dev/meter")).await??;
+    ///         node.messaging().publish("meter", reading).await?;
+    ///     }
+    ///     Ok(())
     /// })
     /// .await
     /// # }
     /// ```
     ///
-    /// To run the work in a task of its own, use [`spawn_lead`](Self::spawn_lead). Inside `tokio::spawn`, a closure that
-    /// borrows makes the compiler report that "implementation of `Send` is not general enough".
+    /// Call this once your program is ready. Before the call, and after it has returned or was dropped, the node leaves
+    /// the lead to nodes that have work.
+    ///
+    /// If the compiler cannot infer the error type, name it with `Ok::<_, MyError>(())`. Inside `tokio::spawn`, write
+    /// `async move |leadership|`. The work must return `Ok(())`, so a nested error cannot pass for success:
+    ///
+    /// ```compile_fail,E0308
+    /// # async fn example(node: raft_over_mqtt::RaftNode) -> std::io::Result<()> {
+    /// node.try_lead(async |_| Ok(tokio::task::spawn_blocking(|| std::fs::write("/dev/valve", "1")).await?)).await
+    /// # }
+    /// ```
     ///
     /// # Failures
     ///
     /// If the work panics or returns an `Err`, another node takes over. This node then leads only if no other can, until
-    /// you call `lead` again and a back-off has passed. The back-off is 10 s, and doubles with each further failure up to
-    /// 5 min. Work that finishes in any other way keeps the lead.
-    ///
-    /// The back-off only lets other nodes go first. A node that is alone runs the work again almost at once, so sleep
-    /// between attempts if you call `lead` in a loop. The work's own result is inside the one that `lead` returns: use
-    /// `.await??` to propagate both errors.
+    /// you start the work again and a back-off has passed. The back-off is 10 s, doubles with each further failure up to
+    /// 5 min, and outlasts a restart of the process. It only lets other nodes go first, so sleep between attempts.
     ///
     /// Another node also takes over if the work blocks its thread for longer than the
     /// [`stall_timeout`](crate::NodeBuilder::stall_timeout). The back-off then starts when the blocked call returns.
     /// The node itself is a task on your runtime, so blocking all of its threads loses the lead, by default within a
     /// second.
     ///
-    /// After a failure, other nodes see this node's metric as `1e307`, or as `1e308` while its work is not running.
+    /// # Errors
+    ///
+    /// Returns the work's error, or the error that has stopped the node.
+    pub fn try_lead<W, E>(
+        &self,
+        mut work: W,
+    ) -> impl Future<Output = std::result::Result<(), E>> + use<W, E>
+    where
+        W: AsyncFnMut(&Leadership) -> std::result::Result<(), E>,
+        E: From<Error>,
+    {
+        let node = self.clone();
+        async move {
+            let worker = Worker::giving_way(&node).await;
+            while let Some(leadership) = unless_closed(node.leadership().await)? {
+                if let Some(done) = worker
+                    .attempt(&leadership, || work(&leadership), |done| done.is_err())
+                    .await
+                {
+                    return done;
+                }
+            }
+            Ok(())
+        }
+    }
+
+    /// Like [`try_lead`](Self::try_lead), for work with any result. Prefer that method in new programs.
+    ///
+    /// The node **keeps the lead** when the work succeeds or this future is dropped. Only an outermost `Err` counts as
+    /// a failure, so the `Ok(Err(_))` of `spawn_blocking` or `timeout` does not.
+    ///
+    /// ```no_run
+    /// # async fn example(node: raft_over_mqtt::RaftNode) -> raft_over_mqtt::Result<()> {
+    /// let token = node.lead(async |leadership| leadership.token()).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
     ///
     /// # Errors
     ///
@@ -64,12 +104,12 @@ impl RaftNode {
     {
         let node = self.clone();
         async move {
-            let worker = Worker::begin(&node).await;
+            let worker = Worker::keeping_lead(&node).await;
             loop {
                 let leadership = node.leadership().await?;
-                let working = worker.call(&leadership, || work(&leadership));
+                let working = worker.attempt(&leadership, || work(&leadership), is_err);
                 if let Some(done) = working.await {
-                    return Ok(node.finish(done));
+                    return Ok(done);
                 }
             }
         }
@@ -85,12 +125,12 @@ impl RaftNode {
         F: FnMut(Arc<Leadership>) -> W,
         W: Future<Output = T>,
     {
-        let worker = Worker::begin(self).await;
+        let worker = Worker::keeping_lead(self).await;
         loop {
             let leadership = Arc::new(self.leadership().await?);
-            let working = worker.call(&leadership, || work(Arc::clone(&leadership)));
+            let working = worker.attempt(&leadership, || work(Arc::clone(&leadership)), is_err);
             if let Some(done) = working.await {
-                return Ok(self.finish(done));
+                return Ok(done);
             }
         }
     }
@@ -145,26 +185,31 @@ impl RaftNode {
     pub fn report_failure(&self) {
         self.shared().work().history.on_failure(clock::now());
         self.wake();
+        self.shared().save_work();
     }
 
-    /// Declares that the program is ready to work, and pauses briefly if its work had failed. For the packages in other
-    /// languages.
+    /// Ends a failure without starting any work. Earlier versions of the packages called this.
     #[doc(hidden)]
     pub async fn resume_after_pause(&self) {
-        self.shared().work().gives_way = false;
-        let had_failed = self.shared().work().history.on_resumed();
-        if had_failed {
-            self.wake();
-            tokio::time::sleep(RETRY_PAUSE).await;
-        }
+        Worker::keeping_lead(self).await.finish(false);
     }
 
-    /// Gives up the lead if the result of `lead` is an `Err`.
-    pub(crate) fn finish<T>(&self, done: T) -> T {
-        if is_err(&done) {
-            self.report_failure();
-        }
-        done
+    /// Ranks this node last while its program's event loop hangs. For the packages in other languages.
+    #[doc(hidden)]
+    pub fn set_unresponsive(&self, is_unresponsive: bool) {
+        self.shared()
+            .work()
+            .history
+            .set_unresponsive(is_unresponsive);
+        self.wake();
+    }
+}
+
+/// Turns a shutdown into `None`.
+pub(crate) fn unless_closed<T>(result: Result<T>) -> Result<Option<T>> {
+    match result {
+        Err(Error::Closed) => Ok(None),
+        result => result.map(Some),
     }
 }
 
@@ -173,7 +218,7 @@ impl RaftNode {
 /// The work may return any type, and a trait bound that picks out `Result` would break existing callers. So this compares
 /// the type's name and the variant instead. If a compiler ever names types differently, an `Err` counts as a normal end
 /// and the test below fails.
-fn is_err<T>(value: &T) -> bool {
+pub(crate) fn is_err<T>(value: &T) -> bool {
     let path = |name: &'static str| name.split_once('<').map(|(path, _)| path);
     let is_result = path(std::any::type_name::<T>()) == path(std::any::type_name::<Result<()>>());
     let variants = RandomState::new();

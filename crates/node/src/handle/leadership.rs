@@ -6,6 +6,7 @@
 //! [`Leadership::lost`] says so in time; what a machine that was paused cannot know, the token
 //! makes harmless.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -22,7 +23,7 @@ pub(crate) const FINISH_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The right to act as the only leader, with its fencing token.
 ///
-/// [`RaftNode::lead`] passes one to its work. To manage it yourself, call [`RaftNode::leadership`], and drop the value
+/// [`RaftNode::try_lead`] passes one to its work. To manage it yourself, call [`RaftNode::leadership`], and drop the value
 /// as soon as it is [`lost`](Self::lost), because a hand-over waits for that.
 ///
 /// ```no_run
@@ -42,6 +43,7 @@ pub struct Leadership {
     epoch: LeaseEpoch,
     /// Set once the work looks out for a request to stop. The leadership then lasts through a hand-over.
     finisher: OnceLock<watch::Receiver<()>>,
+    was_told_to_stop: AtomicBool,
     /// Delays a hand-over. Dropped last, since that wakes the driver.
     _holder: Holder,
 }
@@ -84,19 +86,35 @@ impl Leadership {
         }
     }
 
-    /// Returns whether a hand-over or shutdown has begun. From the first call on, either lets the work finish.
-    pub(crate) fn is_stop_requested(&self) -> bool {
+    /// Returns whether the work should stop, because a hand-over or shutdown has begun.
+    ///
+    /// From the first call on, either waits up to ten seconds for the work to return, so call this before the first
+    /// step. Work that returns on request starts again when the node next leads. It is still cut off if the lease ends.
+    pub fn is_stop_requested(&self) -> bool {
         self.finisher
             .get_or_init(|| self.shared.finishers.subscribe());
-        self.shared
+        let is_requested = self
+            .shared
             .current_lease()
-            .is_none_or(|lease| lease.epoch != self.epoch)
+            .is_none_or(|lease| lease.epoch != self.epoch);
+        self.was_told_to_stop
+            .fetch_or(is_requested, Ordering::Relaxed);
+        is_requested
     }
 
-    /// Waits for [`is_stop_requested`](Self::is_stop_requested).
-    pub(crate) async fn stop_requested(&self) {
+    pub(crate) fn was_told_to_stop(&self) -> bool {
+        self.was_told_to_stop.load(Ordering::Relaxed)
+    }
+
+    /// Waits until [`is_stop_requested`](Self::is_stop_requested). This method is cancel safe.
+    pub async fn stop_requested(&self) {
         let mut leases = self.shared.leases();
-        while !self.is_stop_requested() && leases.changed().await.is_ok() {}
+        while !self.is_stop_requested() {
+            tokio::select! {
+                _ = leases.changed() => {}
+                () = self.lost() => {}
+            }
+        }
     }
 
     fn own_lease(&self, leases: Leases) -> Option<Lease> {
@@ -108,11 +126,25 @@ impl Leadership {
 }
 
 impl RaftNode {
-    /// Waits until this node is the only leader. Most programs use [`lead`](Self::lead) instead.
+    /// Waits until this node is the only leader. Most programs use [`try_lead`](Self::try_lead) instead.
     ///
     /// # Errors
     /// Fails if the node stops first.
     pub async fn leadership(&self) -> Result<Leadership> {
+        if self.is_passive() {
+            return self.next_leadership().await;
+        }
+        self.shared().work().history.on_lead_wanted();
+        self.wake();
+        let leadership = self.next_leadership().await?;
+        let starts_work = self.shared().work().history.on_lead_granted(clock::now());
+        if starts_work {
+            self.shared().save_work();
+        }
+        Ok(leadership)
+    }
+
+    async fn next_leadership(&self) -> Result<Leadership> {
         let mut leases = self.shared().leases();
         loop {
             let lease = leases.borrow_and_update().leading;
@@ -123,6 +155,7 @@ impl RaftNode {
                     shared: Arc::clone(self.shared()),
                     epoch: lease.epoch,
                     finisher: OnceLock::new(),
+                    was_told_to_stop: AtomicBool::new(false),
                     _holder: holder,
                 });
             }

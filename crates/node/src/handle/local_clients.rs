@@ -54,7 +54,7 @@ struct Server<'a> {
 impl Server<'_> {
     /// Returns when the socket or the node has ended.
     async fn run(mut self, mut socket: LocalSocket) -> Option<()> {
-        let mut status = self.node.watch_status();
+        let mut status = self.node.passive().watch_status();
         let mut reply = None;
         loop {
             let state = state_of(self.node);

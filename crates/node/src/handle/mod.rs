@@ -11,6 +11,7 @@ pub(crate) mod leadership;
 mod local_clients;
 pub(crate) mod node;
 pub(crate) mod observer;
+pub(crate) mod online;
 pub(crate) mod presence;
 pub(crate) mod shared;
 pub(crate) mod status;

@@ -25,14 +25,14 @@ use crate::timeout::Timeout;
 /// A handle to a running node.
 ///
 /// Create one with [`elect`](Self::elect) or [`initialize`](Self::initialize), and pass the leader's work to
-/// [`lead`](Self::lead). Clones are handles to the same node, which shuts down when the last of them is dropped.
+/// [`try_lead`](Self::try_lead). Clones are handles to the same node, which shuts down when the last of them is dropped.
 ///
 /// ```no_run
 /// use raft_over_mqtt::RaftNode;
 ///
 /// # async fn example() -> raft_over_mqtt::Result<()> {
 /// let node = RaftNode::elect("mqtt://127.0.0.1", "gw-1")?.metric(10.0).start().await?;
-/// node.lead(async |_| println!("only one node at a time gets here")).await?;
+/// node.try_lead(async |_| node.messaging().publish("news", "one node at a time gets here").await).await?;
 /// node.shutdown().await
 /// # }
 /// ```
@@ -43,6 +43,7 @@ pub struct RaftNode {
     configured: Arc<Configured>,
     stopped: watch::Receiver<Option<Outcome>>,
     request_timeout: Timeout,
+    is_passive: bool,
 }
 
 /// The settings that a node's owner can read back without waiting for the node's task.
@@ -84,7 +85,31 @@ impl RaftNode {
             configured: Arc::new(configured),
             stopped,
             request_timeout,
+            is_passive: false,
         }
+    }
+
+    /// Returns a handle whose calls do not count as the program's interest in the lead. For code that only reports.
+    #[doc(hidden)]
+    pub fn passive(&self) -> RaftNode {
+        RaftNode {
+            is_passive: true,
+            ..self.clone()
+        }
+    }
+
+    pub(super) fn is_passive(&self) -> bool {
+        self.is_passive
+    }
+
+    fn note_interest(&self) {
+        if !self.is_passive && self.shared.work().history.on_watched() {
+            self.wake();
+        }
+    }
+
+    pub(crate) fn logger(&self) -> &Log {
+        &self.configured.log
     }
 
     /// Returns this node's name.
@@ -95,13 +120,16 @@ impl RaftNode {
     /// Returns whether this node is the only leader right now.
     ///
     /// At most one node at a time returns `true`, provided that clocks stay within the drift bound in `docs/cli.md`.
-    /// The answer can change at any moment, so use [`lead`](Self::lead) for work that takes time.
+    /// The answer can change at any moment, so use [`try_lead`](Self::try_lead) for work that takes time.
+    ///
+    /// A program that calls this may act on the answer, so from then on its node competes by its metric even without work.
     pub fn is_leader(&self) -> bool {
-        self.shared.current_lease().is_some()
+        self.fencing_token().is_some()
     }
 
     /// Returns the current [fencing token](crate::Leadership::token), or `None` if this node is not the leader.
     pub fn fencing_token(&self) -> Option<LeadershipToken> {
+        self.note_interest();
         let lease = self.shared.current_lease();
         lease.map(|lease| lease.epoch.token())
     }
@@ -129,7 +157,7 @@ impl RaftNode {
     /// [`Error::NotFormed`] if voters are missing at the cluster's first start, and [`Error::TimedOut`] if there is no
     /// majority. Also fails if the node stops.
     pub async fn wait_for_leader(&self, timeout: Duration) -> Result<String> {
-        let mut status = self.watch_status();
+        let mut status = self.shared.status.subscribe();
         let known = status.wait_for(|status| status.leader.is_some());
         let known = tokio::select! {
             known = tokio::time::timeout(timeout, known) => known,
@@ -227,6 +255,7 @@ impl RaftNode {
 
     /// Watches the node's [`status`](Self::status) for changes.
     pub fn watch_status(&self) -> watch::Receiver<Status> {
+        self.note_interest();
         self.shared.status.subscribe()
     }
 
@@ -430,6 +459,7 @@ impl RaftNode {
         kv.of_clusters(&self.shared.clusters_left)
             .with_commit_time(&self.shared.commit_time)
             .with_renewals(&self.shared.renewals)
+            .with_log(self.logger())
             .with_failover(self.shared.failover.get().copied())
     }
 

@@ -1,6 +1,5 @@
-//! The nodes that are there, and changes of them.
+//! The public API of presence.
 
-use std::collections::HashSet;
 use std::fmt;
 use std::panic::AssertUnwindSafe;
 use std::pin::Pin;
@@ -8,9 +7,10 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use futures_util::{Stream, StreamExt, stream};
-use replica::{ActiveNode, Name, PresenceEvent};
-use tokio::sync::broadcast::{self, error::RecvError};
+use replica::{ActiveNode, PresenceEvent};
+use tokio::sync::watch;
 
+use crate::handle::online::Reader;
 use crate::handle::shared::Shared;
 use crate::state::agreed::AgreedMembers;
 
@@ -29,12 +29,12 @@ impl PresenceManager {
     ///
     /// With [`NodeBuilder::legacy`](crate::NodeBuilder::legacy), the list includes nodes of node-raft-over-mqtt 1.2.1.
     pub fn active_nodes(&self) -> Vec<ActiveNode> {
-        self.shared.nodes()
+        self.shared.online.list()
     }
 
     /// Returns the length of [`active_nodes`](Self::active_nodes).
     pub fn active_nodes_count(&self) -> usize {
-        self.shared.node_count()
+        self.shared.online.count()
     }
 
     /// Returns this node's copy of the list on which the cluster has agreed.
@@ -44,11 +44,25 @@ impl PresenceManager {
         self.shared.agreed()
     }
 
-    /// Subscribes to the arrivals, changes and departures of other nodes. Earlier events are not replayed.
+    /// Subscribes to the arrivals, changes and departures of other nodes.
+    ///
+    /// Nodes that are already online arrive first, so the events always add up to the other nodes in
+    /// [`active_nodes`](Self::active_nodes). A reader that falls far behind gets only the net changes.
     pub fn changes(&self) -> PresenceChanges {
-        let receiver = self.shared.presence();
-        let online = self.active_nodes().into_iter().map(|node| node.name);
-        PresenceChanges::new(receiver, online.collect())
+        let changes = stream::unfold(
+            Reader::new(Arc::clone(&self.shared.online)),
+            |mut reader| async move { Some((PresenceChange::Event(reader.next().await?), reader)) },
+        );
+        PresenceChanges {
+            changes: AssertUnwindSafe(Box::pin(changes.fuse())),
+        }
+    }
+
+    /// Watches whether this node is connected. While it is not, the list may be outdated, and there are no events.
+    ///
+    /// The channel closes when the node stops.
+    pub fn watch_connection(&self) -> watch::Receiver<bool> {
+        self.shared.online.connection()
     }
 }
 
@@ -65,7 +79,7 @@ pub struct PresenceChanges {
 pub enum PresenceChange {
     /// A node arrived, changed or departed.
     Event(PresenceEvent),
-    /// The reader fell behind and missed this many events. Call [`PresenceManager::active_nodes`] to catch up.
+    /// No longer sent: a reader that falls behind gets the net changes.
     Missed(u64),
 }
 
@@ -73,38 +87,6 @@ impl PresenceChanges {
     /// Waits for the next change, or returns `None` once the node has stopped. This method is cancel safe.
     pub async fn next(&mut self) -> Option<PresenceChange> {
         self.changes.0.next().await
-    }
-
-    fn new(receiver: broadcast::Receiver<PresenceEvent>, online: HashSet<Name>) -> PresenceChanges {
-        let changes = stream::unfold(
-            (receiver, online),
-            |(mut receiver, mut online)| async move {
-                let change = match receiver.recv().await {
-                    Ok(event) => PresenceChange::Event(track(&mut online, event)),
-                    Err(RecvError::Lagged(missed)) => PresenceChange::Missed(missed),
-                    Err(RecvError::Closed) => return None,
-                };
-                Some((change, (receiver, online)))
-            },
-        );
-        PresenceChanges {
-            changes: AssertUnwindSafe(Box::pin(changes.fuse())),
-        }
-    }
-}
-
-/// Updates the names that a reader knows to be online, and turns the first change of any other node into its arrival.
-///
-/// A node reports nothing about peers that are still starting, so the first event of such a peer is its new role.
-fn track(online: &mut HashSet<Name>, event: PresenceEvent) -> PresenceEvent {
-    let is_new = online.insert(event.node().name.clone());
-    match event {
-        PresenceEvent::Changed(node) if is_new => PresenceEvent::Arrived(node),
-        PresenceEvent::Departed(node) => {
-            online.remove(&node.name);
-            PresenceEvent::Departed(node)
-        }
-        event => event,
     }
 }
 

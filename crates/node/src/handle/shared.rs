@@ -6,11 +6,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use raft::Lease;
-use replica::{ActiveNode, ClusterId, KeyRing, Metric, PresenceEvent, Tags};
-use tokio::sync::{Notify, broadcast, watch};
+use replica::{ClusterId, KeyRing, Metric, Tags};
+use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 
 use crate::clock;
+use crate::handle::online::OnlineNodes;
 use crate::handle::status::Status;
 use crate::handle::work_monitor::WorkMonitor;
 use crate::log::history::History;
@@ -18,9 +19,6 @@ use crate::metrics::Counters;
 use crate::state::agreed::AgreedMembers;
 use crate::state::commit_time::CommitTime;
 use crate::state::renewals::Renewals;
-
-/// How many changes of presence a slow reader may be behind before it misses some.
-const PRESENCE_BACKLOG: usize = 1_024;
 
 /// How long it may take to find out whether a broker allows a second session.
 const SESSION_TRIAL: Duration = Duration::from_secs(10);
@@ -37,7 +35,7 @@ pub(crate) struct Shared {
     holders: Mutex<usize>,
     let_go: Notify,
     work: Mutex<WorkMonitor>,
-    nodes: Mutex<Vec<ActiveNode>>,
+    pub(crate) online: Arc<OnlineNodes>,
     agreed: Mutex<Arc<AgreedMembers>>,
     rejections: Mutex<BTreeMap<String, u64>>,
     pub(crate) counters: Arc<Counters>,
@@ -50,8 +48,6 @@ pub(crate) struct Shared {
     cluster_id: Mutex<Option<ClusterId>>,
     pub(crate) history: Arc<History>,
     pub(crate) status: watch::Sender<Status>,
-    /// `None` once the node has stopped.
-    presence: Mutex<Option<broadcast::Sender<PresenceEvent>>>,
     sessions: watch::Sender<Sessions>,
     /// Settings that callers have changed since the start.
     changed: Mutex<Changed>,
@@ -90,7 +86,6 @@ impl Shared {
     pub(crate) fn new() -> Arc<Shared> {
         Arc::new(Shared {
             disk_hangs: watch::Sender::new(false),
-            presence: Mutex::new(Some(broadcast::Sender::new(PRESENCE_BACKLOG))),
             ..Shared::default()
         })
     }
@@ -111,6 +106,15 @@ impl Shared {
 
     pub(crate) fn work(&self) -> MutexGuard<'_, WorkMonitor> {
         lock(&self.work)
+    }
+
+    /// Saves the work's history on this thread, because the process may be about to exit. The few bytes are not synced,
+    /// and errors are ignored, since losing them only shortens a back-off.
+    pub(crate) fn save_work(&self) {
+        let file = self.work().to_file();
+        if let Some((path, contents)) = file {
+            let _ = std::fs::write(path, contents);
+        }
     }
 
     /// Counts a caller that acts on the lease.
@@ -148,10 +152,6 @@ impl Shared {
         *lock(&self.cluster_id)
     }
 
-    pub(crate) fn set_nodes(&self, nodes: Vec<ActiveNode>) {
-        *lock(&self.nodes) = nodes;
-    }
-
     pub(crate) fn set_agreed(&self, agreed: AgreedMembers) {
         *lock(&self.agreed) = Arc::new(agreed);
     }
@@ -160,31 +160,10 @@ impl Shared {
         Arc::clone(&lock(&self.agreed))
     }
 
-    pub(crate) fn nodes(&self) -> Vec<ActiveNode> {
-        lock(&self.nodes).clone()
-    }
-
-    pub(crate) fn node_count(&self) -> usize {
-        lock(&self.nodes).len()
-    }
-
-    pub(crate) fn tell_presence(&self, change: PresenceEvent) {
-        if let Some(presence) = lock(&self.presence).as_ref() {
-            // Without anyone listening there is no one to tell.
-            let _ = presence.send(change);
-        }
-    }
-
-    /// Changes of presence from now on; the stream ends with the node.
-    pub(crate) fn presence(&self) -> broadcast::Receiver<PresenceEvent> {
-        let presence = lock(&self.presence).clone();
-        let ended = || broadcast::Sender::new(1);
-        presence.unwrap_or_else(ended).subscribe()
-    }
-
-    /// Ends the streams of changes of presence: the node has stopped.
-    pub(crate) fn end_presence(&self) {
-        lock(&self.presence).take();
+    /// The node has stopped, and its data directory may soon belong to another.
+    pub(crate) fn end(&self) {
+        self.online.end();
+        self.work().file = None;
     }
 
     /// At so many brokers it is found out now whether they allow a second session.

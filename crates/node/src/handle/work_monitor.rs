@@ -1,24 +1,42 @@
 //! Tracks the work that runs in [`RaftNode::lead`](crate::RaftNode::lead), for the driver to act on.
 
-use std::time::Duration;
+use std::path::PathBuf;
+use std::time::{Duration, SystemTime};
 
 use raft::Time;
 use replica::{Availability, WorkHistory};
+
+use crate::clock;
 
 #[derive(Debug, Default)]
 pub(crate) struct WorkMonitor {
     pub(crate) history: WorkHistory,
     /// `None` lets the work block for ever.
     pub(crate) stall_timeout: Option<Duration>,
-    /// How many calls such as `lead` and `consume` are running.
-    pub(super) workers: usize,
-    /// Whether the last of them to end has asked to leave the lead to others.
-    pub(super) gives_way: bool,
+    /// The file in which the history outlasts the process. `None` once the node has stopped.
+    pub(crate) file: Option<PathBuf>,
     /// The start of each call to `poll` that has not returned yet.
     polls: Vec<Time>,
 }
 
+fn wall_clock() -> Duration {
+    SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default()
+}
+
 impl WorkMonitor {
+    /// Continues from the contents of `file`. Damaged contents count as none.
+    pub(crate) fn restore(&mut self, file: PathBuf, contents: &[u8]) {
+        let record = serde_json::from_slice(contents).unwrap_or_default();
+        self.history = WorkHistory::restore(&record, wall_clock(), clock::now());
+        self.file = Some(file);
+    }
+
+    /// Returns the file and its new contents.
+    pub(super) fn to_file(&self) -> Option<(PathBuf, Vec<u8>)> {
+        let record = self.history.record(wall_clock(), clock::now());
+        Some((self.file.clone()?, serde_json::to_vec(&record).ok()?))
+    }
+
     pub(super) fn poll_begins(&mut self, now: Time) {
         self.polls.push(now);
     }
@@ -30,7 +48,7 @@ impl WorkMonitor {
         }
         let has_stalled = self.stall_timeout.is_some_and(|it| now >= begun + it);
         if has_stalled {
-            self.history.on_stall_ended(now);
+            self.history.back_off(now);
         }
         has_stalled
     }
@@ -42,10 +60,6 @@ impl WorkMonitor {
     pub(crate) fn availability(&self, now: Time) -> Availability {
         match self.stalls_at() {
             Some(at) if now >= at => Availability::Stalled,
-            _ if self.workers == 0 && self.gives_way => self
-                .history
-                .availability(now)
-                .max(Availability::SteppedDown),
             _ => self.history.availability(now),
         }
     }

@@ -2,70 +2,99 @@
 
 use std::future::poll_fn;
 use std::pin::pin;
+use std::sync::Mutex;
+use std::time::Duration;
 
 use raft::Time;
+use replica::WorkEnd;
 
 use crate::clock;
 use crate::handle::leadership::Leadership;
 use crate::handle::node::RaftNode;
+use crate::handle::shared::lock;
 
-/// A call that runs work whenever its node leads.
-pub(crate) struct Worker {
+/// The pause before work that has failed starts again. It lets a hand-over begin, and keeps a retry loop from spinning.
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
+
+/// A call that runs work whenever its node leads. Public for the packages in other languages.
+#[derive(Debug)]
+pub struct Worker {
     node: RaftNode,
-    gives_way: bool,
+    /// What dropping the worker means.
+    end: Mutex<WorkEnd>,
 }
 
 impl Worker {
-    pub(crate) async fn begin(node: &RaftNode) -> Worker {
-        node.resume_after_pause().await;
-        node.shared().work().workers += 1;
+    /// Declares that the program is ready to work. The node keeps the lead when this is dropped.
+    pub async fn keeping_lead(node: &RaftNode) -> Worker {
+        Worker::begin(node, WorkEnd::Cancelled).await
+    }
+
+    /// The same, but the node leaves the lead to others if this is its last worker to be dropped.
+    pub async fn giving_way(node: &RaftNode) -> Worker {
+        Worker::begin(node, WorkEnd::GaveWay).await
+    }
+
+    async fn begin(node: &RaftNode, end: WorkEnd) -> Worker {
+        if node.shared().work().history.has_failed() {
+            tokio::time::sleep(RETRY_PAUSE).await;
+        }
+        node.shared().work().history.add_worker();
         node.wake();
         Worker {
             node: node.clone(),
-            gives_way: false,
+            end: Mutex::new(end),
         }
     }
 
-    /// Leaves the lead to other nodes if this is the node's last worker to be dropped.
-    pub(crate) fn giving_way_at_end(mut self) -> Worker {
-        self.gives_way = true;
-        self
+    /// Reports that the work has returned. After a failure, the node gives up the lead.
+    pub fn finish(&self, has_failed: bool) {
+        if has_failed {
+            self.node.report_failure();
+        }
+        let mut end = lock(&self.end);
+        if *end == WorkEnd::Cancelled {
+            *end = WorkEnd::Finished;
+        }
     }
 
-    /// Runs one attempt at the work. Returns `None` if the lead is lost first.
-    pub(crate) async fn run<F: Future>(
+    /// Runs one attempt at the work, and returns its result. Returns `None` if the work has to run again, because the
+    /// lead was lost or the work stopped on request.
+    pub(crate) async fn attempt<F: Future>(
         &self,
         leadership: &Leadership,
-        work: F,
+        start: impl FnOnce() -> F,
+        is_failure: impl FnOnce(&F::Output) -> bool,
     ) -> Option<F::Output> {
-        let mut work = pin!(work);
+        // The closure is supervised too, since it may block or panic.
+        let mut work = pin!(async { start().await });
         let watched = poll_fn(|context| {
             let _polling = Polling::begin(&self.node);
             work.as_mut().poll(context)
         });
-        tokio::select! {
+        let done = tokio::select! {
             biased;
-            () = leadership.lost() => None,
-            done = watched => Some(done),
+            () = leadership.lost() => return None,
+            done = watched => done,
+        };
+        let has_failed = is_failure(&done);
+        if leadership.was_told_to_stop() && !has_failed {
+            return None;
         }
-    }
-
-    /// Like [`run`](Self::run), and also supervises the closure, which may itself block or panic.
-    pub(crate) async fn call<F: Future>(
-        &self,
-        leadership: &Leadership,
-        start: impl FnOnce() -> F,
-    ) -> Option<F::Output> {
-        self.run(leadership, async { start().await }).await
+        self.finish(has_failed);
+        Some(done)
     }
 }
 
 impl Drop for Worker {
     fn drop(&mut self) {
-        let mut work = self.node.shared().work();
-        work.workers -= 1;
-        work.gives_way = self.gives_way;
+        self.node
+            .shared()
+            .work()
+            .history
+            .remove_worker(*lock(&self.end), clock::now());
         self.node.wake();
+        self.node.shared().save_work();
     }
 }
 

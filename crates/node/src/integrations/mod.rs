@@ -195,7 +195,7 @@ impl Integrations {
         for effect in legacy.step(view, now) {
             match effect {
                 LegacyEffect::Publish { topic, payload } => publish(topic, payload, false),
-                LegacyEffect::Event(event) => tell(event, shared, log),
+                LegacyEffect::Event(event) => tell(event, log),
             }
         }
         true
@@ -269,7 +269,7 @@ fn wall_clock(at: Time, shown: Option<&LegacyStatus>) -> SystemTime {
     shown.map(|led| led.heard_at).filter(near).unwrap_or(then)
 }
 
-fn tell(event: LegacyEvent, shared: &Shared, log: &Log) {
+fn tell(event: LegacyEvent, log: &Log) {
     match event {
         LegacyEvent::Presence(change) => {
             match &change {
@@ -277,8 +277,6 @@ fn tell(event: LegacyEvent, shared: &Shared, log: &Log) {
                 PresenceEvent::Departed(node) => tracing::debug!("legacy node {} is gone", node.name),
                 PresenceEvent::Changed(_) => {}
             }
-            // It fails only where no receiver is left.
-            shared.tell_presence(change);
         }
         LegacyEvent::Led(node) => log.warn(&format!(
             "the legacy node {node:?} leads its fleet: it did not hear this cluster for 8 s; it is told to follow"

@@ -133,7 +133,8 @@ impl ClusterLog {
         if let Some(message) = message {
             let kind = kind.split(' ').next().unwrap_or_default();
             let fields = Fields { kind, ..fields };
-            self.log.say(level, &message, fields);
+            self.log
+                .say(level, &crate::terms::in_own_terms(&message), fields);
         }
     }
 

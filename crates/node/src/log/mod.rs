@@ -57,6 +57,12 @@ pub(crate) struct Log {
     pub(crate) stderr: Arc<Stderr>,
 }
 
+impl std::fmt::Debug for Log {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Log").finish_non_exhaustive()
+    }
+}
+
 /// The values that a line names, as fields for programs that collect logs.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Fields<'a> {

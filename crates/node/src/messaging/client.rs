@@ -127,7 +127,7 @@ impl Messaging {
         self.0.is_closed.send_replace(true);
     }
 
-    pub(super) fn endpoint(&self) -> &Endpoint {
+    pub(crate) fn endpoint(&self) -> &Endpoint {
         &self.0.endpoint
     }
 

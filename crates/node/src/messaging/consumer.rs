@@ -14,6 +14,7 @@ use super::inbox::Inbox;
 use super::{Message, MessagingError, Output, filter};
 use crate::brokers::setup::{checked, plain_session};
 use crate::error::{Error, Result};
+use crate::handle::lead::unless_closed;
 use crate::handle::node::RaftNode;
 use crate::handle::shared::lock;
 use crate::handle::worker::Worker;
@@ -60,7 +61,7 @@ impl RaftNode {
     ///
     /// # Errors
     ///
-    /// Returns the handler's error. The node then [gives up the lead](Self::lead#failures), and the next leader gets
+    /// Returns the handler's error. The node then [gives up the lead](Self::try_lead#failures), and the next leader gets
     /// **the same message**. So return `Ok` for a message that no node could handle.
     ///
     /// Also fails if the node has several brokers, or if the broker refuses the connection, a filter or a publish.
@@ -76,12 +77,8 @@ impl RaftNode {
         let filters = checked_filters(filters.into_iter().map(Into::into).collect())?;
         let consumer = Consumer::register(self, name)?;
         let mut inbox = Inbox::new(&consumer, filters);
-        let worker = Worker::begin(self).await.giving_way_at_end();
-        loop {
-            let leadership = match self.leadership().await {
-                Err(Error::Closed) => return Ok(()),
-                leadership => Arc::new(leadership?),
-            };
+        let worker = Worker::giving_way(self).await;
+        while let Some(leadership) = unless_closed(self.leadership().await)?.map(Arc::new) {
             let handling = async {
                 while let Some((message, out)) = inbox.next(&leadership).await? {
                     let mut handled = Handled(&consumer, Some(message.clone()));
@@ -97,13 +94,13 @@ impl RaftNode {
                 }
                 Ok(())
             };
-            let done = worker.run(&leadership, handling).await;
+            let done = worker
+                .attempt(&leadership, || handling, |done| done.is_err())
+                .await;
             inbox.close().await;
-            if let Some(Err(error)) = done {
-                self.report_failure();
-                return Err(error);
-            }
+            done.transpose()?;
         }
+        Ok(())
     }
 
     /// Deletes a consumer's session from the broker, **with all messages that it has not handled**.

@@ -14,8 +14,8 @@ use crate::log::Log;
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(60);
 
 pub(crate) struct Endpoint {
-    mqtt: Mqtt,
-    pub(super) log: Log,
+    pub(crate) mqtt: Mqtt,
+    pub(crate) log: Log,
     /// Whether another connection would end that of the node or client.
     has_one_connection: OnceLock<bool>,
 }
@@ -36,7 +36,7 @@ impl Endpoint {
     }
 
     /// Returns the options of the first broker, unless connecting to it would disconnect the node or client.
-    pub(super) async fn options(&self) -> Result<mqtt::Options> {
+    pub(crate) async fn options(&self) -> Result<mqtt::Options> {
         let mut options = self.mqtt.clone().needing_broker()?.first();
         options.progress_timeout = Some(PROGRESS_TIMEOUT.max(options.keep_alive));
         options.ping_timeout = None;
@@ -50,8 +50,13 @@ impl Endpoint {
         }
     }
 
+    /// Whether further connections are known to be harmless. Brokers cannot be asked about certificates.
+    pub(crate) fn has_spare_connections(&self) -> bool {
+        self.has_one_connection.get() != Some(&true) && self.mqtt.first().tls.certificate.is_none()
+    }
+
     /// Returns a new client id, with the same prefix as those of the node or client.
-    pub(super) fn client_id(&self) -> Result<String> {
+    pub(crate) fn client_id(&self) -> Result<String> {
         let prefix = match &self.mqtt.client_id {
             Some(ClientId(id)) => id.clone(),
             None => self.log.node.replace('.', "_"),

@@ -43,6 +43,14 @@ pub(super) fn choose(broker: &mqtt::BrokerUrl, topic_root: &str, node: &str) -> 
         ))
 }
 
+/// Creates the folders above a directory of [`choose`] for this user alone, as the XDG specification asks.
+pub(super) fn create_parents(dir: &Path) {
+    if let Some(parent) = dir.parent() {
+        // Opening the directory reports any failure.
+        let _ = DirBuilder::new().recursive(true).mode(0o700).create(parent);
+    }
+}
+
 /// Looks for keys in the newest directories that [`choose`] gave to other nodes of the same broker and cluster.
 pub(super) fn keys_beside(own: &Path, topic_root: &str) -> Option<KeysOnDisk> {
     let entries = fs::read_dir(own.parent()?).ok()?.flatten();

@@ -18,11 +18,12 @@ use mqtt::{DisconnectReason, PublishError, Qos};
 use raft::Time;
 use replica::{
     Availability, Backlog, Bequest, Done, Effect, Environment, Event, FrameError, Input, KeyRing,
-    LeaderTask, Link, Metric, Name, PairEvent, PresenceEvent, Publish, Refused, Replica,
-    RequestError, Session, SessionPlan, StopReason, Token, Trouble,
+    LeaderTask, Link, Metric, Name, PairEvent, Publish, Refused, Replica, RequestError, Session,
+    SessionPlan, StopReason, Token, Trouble,
 };
 use tokio::sync::{mpsc, oneshot};
 
+use crate::brokers::flag_topics::FlagTopics;
 use crate::brokers::links::{self, Links, Reached};
 use crate::clock;
 use crate::direct::paths::DirectPaths;
@@ -44,6 +45,7 @@ use crate::runtime::writer::{Writer, Written};
 use crate::state::agreed::AgreedMembers;
 use crate::state::command::{Ask, Command, TaskEnds};
 use crate::state::watchers::Watchers;
+use crate::terms::in_own_terms;
 
 /// How many inputs are taken in one step: bounds how long a burst delays the first answer.
 const MAX_INPUTS: usize = 256;
@@ -79,6 +81,8 @@ pub(crate) struct Driver {
     pub(crate) integrations: Integrations,
     pub(crate) log: Log,
     pub(crate) cluster_log: ClusterLog,
+    /// The warning about a volatile data directory. A node of `elect` has nothing to lose until it stores keys.
+    pub(crate) volatile: Option<String>,
     pub(crate) state: DriverState,
 }
 
@@ -158,8 +162,7 @@ pub(crate) struct DriverState {
     nodes_at: Time,
     /// The list has changed, and is to be updated then.
     nodes_late: bool,
-    /// Changes of presence, held back until the list shows them.
-    presence_events: Vec<PresenceEvent>,
+    flags: FlagTopics,
     stopping: bool,
     /// A shutdown waits until this time for work to finish. It stays set afterwards, so that no work begins again.
     finish_by: Option<Time>,
@@ -171,6 +174,15 @@ pub(crate) struct DriverState {
     abandoned: bool,
     /// The lead is being handed over: code that acts on the lease is to stop.
     relinquishing: bool,
+}
+
+impl DriverState {
+    pub(crate) fn new(topic_root: &str) -> DriverState {
+        DriverState {
+            flags: FlagTopics::new(topic_root),
+            ..DriverState::default()
+        }
+    }
 }
 
 impl Driver {
@@ -250,6 +262,12 @@ impl Driver {
         if !self.state.stopping && effects.iter().any(retires) {
             self.shared.clusters_left.fetch_add(1, Ordering::Relaxed);
         }
+        if let Some(warning) = self
+            .volatile
+            .take_if(|_| !self.replica.store().is_free_of_user_keys())
+        {
+            self.log.warn(&warning);
+        }
         self.carry_out(effects).await?;
         let integrations = self.integrations.step(
             &self.replica,
@@ -311,7 +329,12 @@ impl Driver {
 
     /// Passes on a change in the program's fitness to lead.
     fn follow_work(&mut self) {
-        let availability = self.shared.work().availability(clock::now());
+        let (work, now) = (self.shared.work(), clock::now());
+        let (availability, interest) = (work.availability(now), work.history.interest(now));
+        drop(work);
+        if interest != self.replica.interest() {
+            self.state.inputs.push(Input::SetInterest(interest));
+        }
         if availability == self.replica.availability() {
             return;
         }
@@ -323,6 +346,11 @@ impl Driver {
             Availability::SteppedDown => {
                 log.info("stepped down: for a while this node leads only if no other can");
             }
+            Availability::BackingOff if self.replica.availability() == Availability::Ready => {
+                log.warn("the work has failed or crashed lately: for a while this node leads only if no other can");
+            }
+            Availability::BackingOff => log.info("backing off: for a while this node leads only if no other can"),
+            Availability::Unresponsive => log.info("the program's event loop hangs: this node leads only if no other can"),
             Availability::Failed => {
                 log.warn("the leader's work has failed: this node leads only if no other can");
             }
@@ -520,6 +548,7 @@ impl Driver {
             }
             mqtt::Event::Message(message) if self.integrations.on_message(&message) => {}
             mqtt::Event::Message(message) => {
+                self.state.flags.on_message(&message.topic);
                 let is_new = !self.replica.is_formed()
                     && self.shared.clusters_left.load(Ordering::Relaxed) == 0;
                 if is_new && leader_topic::lists_keys_on(&message, &self.log.node) {
@@ -594,6 +623,11 @@ impl Driver {
         self.state.inputs.push(Input::BrokerFailed(link, refusal));
         // The others may take more.
         self.on_packet_limit();
+        if let Some(warning) = self.state.flags.on_disconnected(clock::now()) {
+            self.log.warn(&warning);
+            // It may have taken the blame for those sessions.
+            self.state.leader_topic = LeaderTopic::default();
+        }
         if let Some(topic) = self.state.leader_topic.on_disconnected(link, &reason) {
             let broker = self.broker(link);
             self.tell_once(format!(
@@ -788,6 +822,8 @@ impl Driver {
                     self.publish(None, publish);
                     published = true;
                 }
+                Effect::PublishOver(_, Publish { topic, .. }) | Effect::Read(topic)
+                    if !self.state.flags.admit(&topic, clock::now()) => {}
                 Effect::PublishOver(link, publish) => self.publish(Some(link), publish),
                 Effect::Persist(persist) => writes.push(persist),
                 Effect::SaveFormation(record) => {
@@ -908,10 +944,9 @@ impl Driver {
                 self.count_leader(&seen);
                 self.cluster_log.status(seen, clock::now());
             }
-            Event::Presence(change) => {
+            Event::Presence(_) => {
                 self.state.changed = true;
                 self.integrations.on_presence();
-                self.state.presence_events.push(change);
             }
             Event::Agreed => self.state.changed = true,
             Event::Refused { topic, reason } => {
@@ -1021,13 +1056,21 @@ impl Driver {
     fn show_nodes(&mut self, now: Time) {
         self.state.nodes_late = false;
         let mut nodes = self.replica.active_nodes();
-        nodes.extend(self.integrations.active_nodes());
-        nodes.sort_by(|a, b| a.name.cmp(&b.name));
         let each = u32::try_from(nodes.len()).unwrap_or(u32::MAX);
         self.state.nodes_at = now + SHOW_EACH.saturating_mul(each);
-        self.shared.set_nodes(nodes);
-        for event in self.state.presence_events.drain(..) {
-            self.shared.tell_presence(event);
+        match nodes.iter().position(|it| it.name == *self.replica.name()) {
+            Some(index) => {
+                let own = nodes.remove(index);
+                self.shared.online.set(
+                    own,
+                    nodes.into_iter().chain(self.integrations.active_nodes()),
+                );
+            }
+            None if self.is_cut_off() && !self.state.contacts.is_empty() => {
+                self.shared.online.disconnect()
+            }
+            // The node is starting, or moving to another cluster.
+            None => {}
         }
         let agreed = self.replica.agreed();
         self.shared.set_agreed(AgreedMembers {
@@ -1088,7 +1131,7 @@ impl Driver {
             voters: status.voters,
             pair: self.replica.pair_status(),
             missing_voters: missing.iter().map(|name| name.to_string()).collect(),
-            trouble: status.trouble,
+            trouble: status.trouble.as_deref().map(in_own_terms),
             legacy,
         }
     }

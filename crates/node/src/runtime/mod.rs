@@ -4,6 +4,7 @@
 //! the disk. `start.rs` checks the settings and opens the data directory, `driver.rs` is the event loop, and
 //! `writer.rs` writes to disk on a separate thread.
 
+pub(crate) mod abandoned;
 mod default_dir;
 pub(crate) mod disk_watch;
 pub(crate) mod driver;

@@ -16,6 +16,8 @@ pub(crate) enum SideFile {
     Pair,
     /// The last addresses of the brokers' names.
     Brokers,
+    /// The back-off after failed work.
+    Work,
 }
 
 impl SideFile {
@@ -23,6 +25,7 @@ impl SideFile {
         match self {
             SideFile::Pair => ".pair.json",
             SideFile::Brokers => ".brokers",
+            SideFile::Work => ".work.json",
         }
     }
 

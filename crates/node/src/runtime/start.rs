@@ -17,6 +17,7 @@ use tokio::task::JoinSet;
 use crate::boxed::Boxed;
 use crate::brokers::client_id::ClientId;
 use crate::brokers::connection::Mqtt;
+use crate::brokers::inspection::{remove_abandoned_topics, warn_of_unfit_broker};
 use crate::brokers::links::Links;
 use crate::brokers::setup::{self, checked, random, subscriptions};
 use crate::clock;
@@ -34,6 +35,7 @@ use crate::integrations::mqtt_api::own_session::OwnSession;
 use crate::integrations::withdraw::HOME_ASSISTANT;
 use crate::log::{ClusterLog, Hook, Log};
 use crate::messaging::{Endpoint, Messaging};
+use crate::runtime::abandoned::remove_abandoned;
 use crate::runtime::default_dir;
 use crate::runtime::driver::{Driver, DriverState, End, SharedPlan};
 use crate::runtime::fence::Fence;
@@ -44,6 +46,7 @@ use crate::runtime::volatile_dir;
 use crate::runtime::writer::{Writer, Written};
 use crate::state::command::Command;
 use crate::state::kv::{Asks, Kv};
+use crate::terms::in_own_terms;
 
 /// How many commands may wait for the node before callers wait too.
 const COMMANDS: usize = 4_096;
@@ -78,6 +81,8 @@ struct Opened {
     replica: Replica,
     writer: Writer,
     written: mpsc::UnboundedReceiver<Written>,
+    /// The warning about a volatile directory, if it is to wait for the first key.
+    volatile: Option<String>,
 }
 
 /// The sessions with the brokers.
@@ -122,26 +127,42 @@ impl NodeBuilder {
         self.starting().await
     }
 
-    fn starting(self) -> Boxed<'static, Result<RaftNode>> {
+    fn starting(mut self) -> Boxed<'static, Result<RaftNode>> {
         Box::pin(async move {
-            let begun = self.begin(Changed::default(), None).await?;
-            Ok(self.spawn(begun))
+            let shared = Shared::new();
+            let log = Log {
+                node: self.id.as_str().into(),
+                hook: Hook::new(self.log_function.take()),
+                history: Arc::clone(&shared.history),
+                stderr: Arc::default(),
+            };
+            log.stderr.set_on(self.stderr_warnings);
+            let begun = self.begin(Changed::default(), None, &log).await?;
+            let dir = &begun.checked.data_dir;
+            let history = SideFile::Work.read(dir).await.unwrap_or_default();
+            shared
+                .work()
+                .restore(dir.join(SideFile::Work.name()), &history);
+            Ok(self.spawn(begun, shared, log))
         })
     }
 
     /// `former` is the node id and the bequest of the node that this one replaces in the process.
-    async fn begin(&self, changed: Changed, former: Option<(NodeKey, Bequest)>) -> Result<Begun> {
+    async fn begin(
+        &self,
+        changed: Changed,
+        former: Option<(NodeKey, Bequest)>,
+        log: &Log,
+    ) -> Result<Begun> {
         let (former, bequest) = former.unzip();
         let mut checked = self.check()?;
         checked.metric = changed.metric.unwrap_or(checked.metric);
         checked.tags = changed.tags.unwrap_or(checked.tags);
         checked.ring = changed.ring.unwrap_or(checked.ring);
         if let Some(voter) = duplicate(&checked.names.voters) {
-            tracing::error!(
-                "{voter} stands twice in the list of voters and counts once: is another one missing?"
-            );
+            log.error(&format!("{voter} stands twice in the list of voters and counts once: is another one missing?"));
         }
-        let opened = self.open(&checked, bequest).await?;
+        let opened = self.open(&checked, bequest, log).await?;
         let direct = prepare_direct(&checked, &opened, former).await?;
         let mut others = checked.integrations.subscriptions();
         if checked.plan.is_auto() {
@@ -267,16 +288,33 @@ impl NodeBuilder {
         }
     }
 
-    async fn open(&self, checked: &Checked, bequest: Option<Bequest>) -> Result<Opened> {
+    async fn open(&self, checked: &Checked, bequest: Option<Bequest>, log: &Log) -> Result<Opened> {
         let names = &checked.names;
-        let (store, recovered) = open_store(checked.data_dir.clone(), names).await?;
+        let (store, recovered, was_interrupted) =
+            open_store(checked.data_dir.clone(), names, self.data_dir.is_none()).await?;
+        if was_interrupted {
+            let line = "the last run ended without a shutdown: the process was killed, it crashed, or power failed";
+            // Ctrl-C is the usual end of a program of `elect`.
+            if self.refounds {
+                log.info(line)
+            } else {
+                log.warn(line)
+            }
+        }
         let identity = recovered.identity;
         if let Some(cut) = &recovered.cut {
-            tracing::warn!("a write that a power cut had left unfinished was cut off: {cut:?}");
+            log.warn(&format!(
+                "a write that a power cut had left unfinished was cut off: {cut:?}"
+            ));
         }
         let may_vote = checked.plan != Plan::Voters(Vec::new());
-        if may_vote && let Some(warning) = volatile_dir::warning(&checked.data_dir) {
-            tracing::warn!("{warning}");
+        let mut volatile = may_vote
+            .then(|| volatile_dir::warning(&checked.data_dir))
+            .flatten()
+            .as_deref()
+            .map(in_own_terms);
+        if let Some(warning) = volatile.take_if(|_| !self.refounds) {
+            log.warn(&warning);
         }
         let lease_ms = u32::try_from(self.election_timeout.as_millis()).unwrap_or(u32::MAX);
         let (id, cluster, voters) = (&names.id, &names.cluster, &names.voters);
@@ -332,6 +370,7 @@ impl NodeBuilder {
             replica,
             writer,
             written,
+            volatile,
         })
     }
 
@@ -347,21 +386,15 @@ impl NodeBuilder {
     }
 
     /// Leaves the node to its task.
-    fn spawn(mut self, begun: Begun) -> RaftNode {
+    fn spawn(mut self, begun: Begun, shared: Arc<Shared>, log: Log) -> RaftNode {
         let (commands, command_queue) = mpsc::channel(COMMANDS);
         let (outcome, stopped) = watch::channel(None);
-        let shared = Shared::new();
-        let log = Log {
-            node: begun.checked.names.id.as_str().into(),
-            hook: Hook::new(self.log_function.take()),
-            history: Arc::clone(&shared.history),
-            stderr: Arc::default(),
-        };
-        log.stderr.set_on(self.stderr_warnings);
         shared.work().stall_timeout = self.stall_timeout;
         if self.data_dir.is_none() {
             let dir = self.data_dir.insert(begun.checked.data_dir.clone());
             log.info(&format!("the data directory is {}", dir.display()));
+            let folder = dir.parent().map(PathBuf::from);
+            tokio::task::spawn_blocking(move || folder.as_deref().map(remove_abandoned));
         }
         if let Some(chosen) = begun.checked.timing.chosen() {
             log.info(&chosen);
@@ -398,8 +431,14 @@ impl NodeBuilder {
         let node = RaftNode::new(commands, shared, configured, stopped, self.request_timeout);
         tokio::spawn(async move {
             let shared = Arc::clone(&handles.shared);
+            let inspections = self.inspect_broker(&begun, &messaging, &shared);
             let result = self.live(begun, handles).await;
-            shared.end_presence();
+            drop(inspections);
+            let was_working = shared.work().history.on_clean_end();
+            if was_working {
+                shared.save_work();
+            }
+            shared.end();
             messaging.close().await;
             if let Err(error) = &result {
                 log.warn(&format!("stopped: {error}"));
@@ -407,6 +446,26 @@ impl NodeBuilder {
             outcome.send_replace(Some(result.map_err(Arc::new)));
         });
         node
+    }
+
+    /// Starts the background checks of a node of `elect`.
+    fn inspect_broker(
+        &self,
+        begun: &Begun,
+        messaging: &Messaging,
+        shared: &Arc<Shared>,
+    ) -> JoinSet<()> {
+        let mut tasks = JoinSet::new();
+        if self.refounds {
+            let (messaging, shared) = (messaging.clone(), Arc::clone(shared));
+            let topics = (!begun.opened.replica.is_formed()).then(|| begun.checked.topics.clone());
+            tasks.spawn(async move {
+                let endpoint = messaging.endpoint();
+                let tidying = async { remove_abandoned_topics(endpoint, &shared, &topics?).await };
+                tokio::join!(warn_of_unfit_broker(endpoint, &shared), tidying);
+            });
+        }
+        tasks
     }
 
     /// Runs the node to its end. Where its cluster has ended in favour of another one, it joins that as a new
@@ -436,7 +495,7 @@ impl NodeBuilder {
             }
             give_up(data_dir, key).await?;
             begun = self
-                .begin(handles.shared.changed(), Some((key, bequest)))
+                .begin(handles.shared.changed(), Some((key, bequest)), &handles.log)
                 .await?;
         }
     }
@@ -477,7 +536,8 @@ impl NodeBuilder {
                 checked.timing.raft.election_timeout,
             ),
             log: log.clone(),
-            state: DriverState::default(),
+            volatile: opened.volatile,
+            state: DriverState::new(checked.topics.root()),
         };
         driver.cluster_log.refounds = self.refounds;
         let mut others = JoinSet::new();
@@ -621,6 +681,11 @@ impl NodeBuilder {
                         .to_owned(),
                 );
             }
+            (Some(_), None) if brokers > 1 && self.refounds => {
+                return refused(format!(
+                    "`elect` trusts one broker, and {brokers} are given: each could let another node lead. Use one broker, or a node with --auto in place of `elect`"
+                ));
+            }
             (Some(_), None) if brokers > 1 => {
                 return refused(format!(
                     "--tiebreaker broker trusts one broker, and {brokers} are given: each could let another node go on. Use one broker, --fence, or a witness"
@@ -730,23 +795,22 @@ async fn give_up(data_dir: PathBuf, key: NodeKey) -> Result<()> {
     Ok(given_up?)
 }
 
+/// Also returns whether the last run ended without a shutdown.
 async fn open_store(
     data_dir: PathBuf,
     names: &Names,
-) -> Result<(Store<RealDisk>, store::Recovered)> {
+    is_default: bool,
+) -> Result<(Store<RealDisk>, store::Recovered, bool)> {
     let options = StoreOptions::new(names.id.as_str(), names.cluster.as_str());
     let key = NodeKey(u128::from_be_bytes(random()?));
     let opening = tokio::task::spawn_blocking(move || {
+        if is_default {
+            default_dir::create_parents(&data_dir);
+        }
         let disk = RealDisk::open(&data_dir).map_err(|source| unreadable(&data_dir, source))?;
         let was_interrupted = disk.was_interrupted();
-        let opened = Store::open(disk, &options, || key)?;
-        if was_interrupted {
-            tracing::warn!(
-                node = options.name,
-                "the last run ended without a shutdown: the process was killed, it crashed, or power failed"
-            );
-        }
-        Ok::<_, store::OpenError>(opened)
+        let (store, recovered) = Store::open(disk, &options, || key)?;
+        Ok::<_, store::OpenError>((store, recovered, was_interrupted))
     });
     let opened = opening.await.map_err(|_| Error::Closed)?;
     Ok(opened?)

@@ -14,8 +14,8 @@ pub(crate) fn warning(dir: &Path) -> Option<String> {
         || std::env::var_os("KUBERNETES_SERVICE_HOST").is_some();
     let place = volatile_place(dir, in_container)?;
     Some(format!(
-        "the data directory {} is {place}. Each start without it is a new node, and a few of those use up the \
-         cluster's votes: keep it on a disk or a volume, and keep the node's name (--id)",
+        "the data directory {} is {place}. Each start without it is a new node without the stored keys, and a few of those use up the \
+         cluster's votes: put --data-dir on a disk or a volume, and keep the node's name",
         dir.display()
     ))
 }

@@ -23,6 +23,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
 use crate::clock;
 use crate::error::{Error, Result};
+use crate::log::Log;
 use crate::state::command::{Ask, Command, TaskEnds};
 use crate::state::commit_time::CommitTime;
 use crate::state::renewals::Renewals;
@@ -66,6 +67,7 @@ pub struct Kv {
     follows_link: bool,
     commit_time: CommitTime,
     pub(crate) renewals: Renewals,
+    log: Option<Arc<Log>>,
     /// The slot of the keep-alive that this handle was made for.
     slot: Option<RenewalSlot>,
     /// The failover time of its node or client.
@@ -171,6 +173,7 @@ impl Kv {
             follows_link: timeout.follows_link(),
             commit_time: CommitTime::default(),
             renewals: Renewals::default(),
+            log: None,
             slot: None,
             failover: None,
             first_answer: None,
@@ -183,6 +186,18 @@ impl Kv {
     pub(crate) fn with_renewals(self, renewals: &Renewals) -> Kv {
         let renewals = renewals.clone();
         Kv { renewals, ..self }
+    }
+
+    pub(crate) fn with_log(self, log: &Log) -> Kv {
+        Kv {
+            log: Some(Arc::new(log.clone())),
+            ..self
+        }
+    }
+
+    /// The log of this handle's node or client.
+    pub(crate) fn log(&self) -> Log {
+        self.log.as_deref().cloned().unwrap_or_else(Log::of_client)
     }
 
     pub(crate) fn in_slot(&self, slot: RenewalSlot) -> Kv {

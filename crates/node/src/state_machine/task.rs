@@ -84,7 +84,10 @@ impl<M: StateMachine> Task<M> {
             ended = self.keep_trimmed() => ended,
         };
         if !matches!(error, Error::Closed) {
-            tracing::error!("a state machine has stopped: {error}");
+            self.storage
+                .kv
+                .log()
+                .error(&format!("a state machine has stopped: {error}"));
         }
         self.shared
             .send_modify(|shared| shared.stopped = Some(Arc::new(error)));

@@ -330,7 +330,7 @@ impl TestCluster {
     fn current_leader(&self) -> Option<RaftNode> {
         let connected = self.machines.iter().filter(|it| !it.link.is_cut());
         let mut nodes = connected.flat_map(|it| &it.process).map(|it| &it.node);
-        nodes.find(|node| node.is_leader()).cloned()
+        nodes.find(|node| node.passive().is_leader()).cloned()
     }
 
     async fn wait_for<T>(&self, what: &str, mut find: impl FnMut() -> Option<T>) -> T {
@@ -382,7 +382,7 @@ impl Drop for Process {
         let shared = self.node.shared();
         shared.set_leases(Default::default());
         self.node.messaging().begin_to_close();
-        shared.end_presence();
+        shared.end();
         shared.status.send_modify(|status| {
             status.connected = false;
             status.is_leader = false;

@@ -29,9 +29,9 @@ pub(crate) fn become_node_if_asked() {
     let node = RaftNode::elect(broker, name).unwrap();
     let node = runtime.block_on(node.metric(metric.parse().unwrap()).start());
     let (node, name) = (node.unwrap(), name.to_owned());
-    runtime.spawn(node.lead(async move |leadership| {
+    runtime.spawn(node.try_lead(async move |leadership| {
         println!("{name} leads with token {}", leadership.token());
-        std::future::pending::<()>().await;
+        std::future::pending::<raft_over_mqtt::Result<()>>().await
     }));
     for metric in std::io::stdin().lines().map_while(Result::ok) {
         runtime
@@ -44,7 +44,7 @@ pub(crate) fn become_node_if_asked() {
 /// A broker and the nodes gw-1, gw-2 and so on. Each node is this program, started again with `words`.
 pub(crate) struct Site {
     words: Vec<String>,
-    broker: Broker,
+    pub(crate) broker: Broker,
     home: TempDir,
     nodes: Vec<Child>,
     lines: (Sender<String>, Receiver<String>),
@@ -129,6 +129,11 @@ impl Site {
 
     pub(crate) fn leader_is_killed(mut self, count: usize) -> Duration {
         self.start(count);
+        self.kill_leader()
+    }
+
+    pub(crate) fn kill_leader(&mut self) -> Duration {
+        let count = self.nodes.len();
         self.time(count - 1, |site| site.kill(count))
     }
 

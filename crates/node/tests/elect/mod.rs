@@ -2,6 +2,8 @@
 
 mod events;
 mod keys;
+mod surroundings;
+mod work;
 mod writer;
 
 use std::future::pending;
@@ -170,6 +172,36 @@ async fn a_request_continues_when_its_node_moves_to_a_new_cluster() {
 }
 
 #[tokio::test]
+async fn a_node_that_has_lost_to_a_take_over_acknowledges_no_write_that_it_sets_aside() {
+    let mut cluster = TestCluster::start_with(NAMES, |url, name| RaftNode::elect(url, name)).await;
+    for node in cluster.nodes() {
+        node.kv()
+            .with_timeout(SOON)
+            .put_str(node.name(), "")
+            .await
+            .unwrap();
+        node.shutdown().await.unwrap();
+    }
+    let winner = cluster.restart(NAMES[0]).await;
+    winner.take_over().await.unwrap();
+    cluster.restart(NAMES[1]).await;
+    cluster
+        .wait_until(|| winner.status().voters.len() == 2)
+        .await;
+    let loser = cluster.restart(NAMES[2]).await;
+    let has_heard = || {
+        loser
+            .log_lines(0)
+            .iter()
+            .any(|it| it.message.contains("histor"))
+    };
+    cluster.wait_until(has_heard).await;
+    let put = loser.kv().with_timeout(SOON).put("late", "").await;
+    let found = winner.kv().with_timeout(SOON).get("late").await.unwrap();
+    assert!(found.is_some() || put.is_err());
+}
+
+#[tokio::test]
 async fn a_node_that_returns_without_its_keys_warns() {
     let (broker, dir, wrong) = (Broker::start(), testkit::temp_dir(), testkit::temp_dir());
     let node = electing(&broker.url(), "gw-1", &dir).start().await.unwrap();
@@ -197,7 +229,10 @@ async fn a_bad_url_or_a_remote_broker_without_a_key_is_refused() {
     assert_eq!(refusal.kind(), ErrorKind::Invalid);
     let remote = RaftNode::elect("mqtt://broker.example", "gw-1").unwrap();
     let refusal = format!("{:?}", remote.verify().unwrap_err());
-    assert!(refusal.contains("cluster key"), "{refusal}");
+    assert!(
+        refusal.contains("cluster key") && refusal.ends_with("with `keys`"),
+        "{refusal}"
+    );
 }
 
 #[test]
@@ -251,4 +286,8 @@ fn a_node_without_a_logger_warns_on_stderr() {
     assert!(first.contains(&port.to_string()), "{first}");
     let folder = format!("raft-over-mqtt/raft_default@127.0.0.1-{port}/plain");
     assert!(home.path().join(folder).is_dir());
+    let mode = std::os::unix::fs::MetadataExt::mode(
+        &home.path().join("raft-over-mqtt").metadata().unwrap(),
+    );
+    assert_eq!(mode & 0o777, 0o700);
 }

@@ -39,7 +39,7 @@ use crate::channel::link::Link;
 use crate::name::Name;
 use crate::presence::agreed::AgreedNode;
 
-pub use node::{ActiveNode, PresenceRole};
+pub use node::{ActiveNode, Interest, PresenceRole};
 use sessions::{Announcement, EndedProcess, SeenSession};
 use status::STOPPED;
 pub(crate) use status::{Claim, Condition, OBSERVER, Status};
@@ -258,6 +258,12 @@ impl Presence {
             .map(|tracked| &tracked.said.claim.node)
     }
 
+    pub(crate) fn interest(&self, name: &Name) -> Interest {
+        self.nodes
+            .get(name)
+            .map_or(Interest::Unknown, |it| it.said.claim.interest)
+    }
+
     /// What is known of a node, for the leader, which writes it to the state.
     pub(crate) fn standing(&self, name: &Name) -> Standing<'_> {
         match self.nodes.get(name).filter(|tracked| tracked.active) {
@@ -379,7 +385,8 @@ impl Presence {
         let Some(known) = self.nodes.get_mut(name) else {
             return;
         };
-        let changed = known.active && known.said.claim.node != claim.node;
+        let changed = known.active
+            && (known.said.claim.node != claim.node || known.said.claim.interest != claim.interest);
         if known.said.claim.is_of_process(&claim) {
             known.said.claim = claim;
         } else {

@@ -62,3 +62,44 @@ pub enum PresenceRole {
     /// Has a role that only a newer version knows.
     Unknown,
 }
+
+/// What a node's program would do with the lead.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Interest {
+    /// The node does not say, as before version 0.4.
+    Unknown,
+    /// Nothing: the program is still starting, or its work has ended.
+    Idle,
+    /// The program checks by itself whether it leads.
+    Watching,
+    /// The program has work that is running, or waiting for the lead.
+    Working,
+    /// The program has cancelled its work, but has not given way.
+    Cancelled,
+}
+
+impl Interest {
+    /// The word in a status.
+    pub(super) fn as_str(self) -> &'static str {
+        match self {
+            Interest::Unknown => "",
+            Interest::Idle => "idle",
+            Interest::Watching => "watching",
+            Interest::Working => "working",
+            Interest::Cancelled => "cancelled",
+        }
+    }
+
+    pub(super) fn parse(word: &str) -> Interest {
+        let known = [
+            Interest::Idle,
+            Interest::Watching,
+            Interest::Working,
+            Interest::Cancelled,
+        ];
+        known
+            .into_iter()
+            .find(|it| it.as_str() == word)
+            .unwrap_or(Interest::Unknown)
+    }
+}

@@ -200,10 +200,9 @@ impl Observer {
 
     fn birth(&self, epoch: u64) -> Bytes {
         let condition = Condition {
-            role: OBSERVER,
-            term: 0,
             metric: self.metric,
             tags: self.tags.clone(),
+            ..Condition::plain(OBSERVER, 0)
         };
         Status::online(
             &self.endpoint.ring,

@@ -9,8 +9,8 @@ use crate::channel::link::{Link, Session};
 use crate::channel::refused::Refused;
 use crate::channel::speaker::Speaker;
 use crate::name::{Metric, Name};
-use crate::presence::ActiveNode;
 use crate::presence::agreed::AgreedNode;
+use crate::presence::{ActiveNode, Interest};
 use crate::tags::Tags;
 
 /// The role of a node that shows its presence and holds no log.
@@ -57,6 +57,11 @@ pub(crate) struct Status {
     #[serde(default, skip_serializing_if = "Tags::is_empty")]
     tags: Tags,
     tag: String,
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    interest: String,
+    /// Covers `tag` and `interest`. Older nodes would reject a `tag` that covers a field which they do not know.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    interest_tag: String,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -73,6 +78,7 @@ pub(crate) struct Condition {
     pub(crate) term: u64,
     pub(crate) metric: Metric,
     pub(crate) tags: Tags,
+    pub(crate) interest: Interest,
 }
 
 impl Condition {
@@ -83,6 +89,7 @@ impl Condition {
             term,
             metric: Metric::default(),
             tags: Tags::default(),
+            interest: Interest::Unknown,
         }
     }
 }
@@ -148,8 +155,13 @@ impl Status {
             metric: condition.metric.sent(),
             tags: condition.tags.clone(),
             tag: String::new(),
+            interest: condition.interest.as_str().to_owned(),
+            interest_tag: String::new(),
         };
         status.tag = ring.tag(&status.tagged(root));
+        if !status.interest.is_empty() {
+            status.interest_tag = ring.tag(&status.tagged_interest());
+        }
         serde_json::to_vec(&status)
             .expect("a status is plain data")
             .into()
@@ -187,6 +199,10 @@ impl Status {
         tagged
     }
 
+    fn tagged_interest(&self) -> Vec<u8> {
+        format!("interest\n{}\n{}", self.tag, self.interest).into_bytes()
+    }
+
     /// Reads a status from the topic of `node` below `root`.
     pub(crate) fn parse(
         ring: &KeyRing,
@@ -201,7 +217,11 @@ impl Status {
         if status.v != 1 || status.node != node.as_str() {
             return Err(Refused::Status);
         }
-        if !ring.verify(&status.tagged(root), &status.tag) {
+        let is_interest_valid = || {
+            status.interest.is_empty()
+                || ring.verify(&status.tagged_interest(), &status.interest_tag)
+        };
+        if !ring.verify(&status.tagged(root), &status.tag) || !is_interest_valid() {
             return Err(Refused::Tag);
         }
         let sixteen = |digits: &str| -> Option<[u8; 16]> { hex_decode(digits)?.try_into().ok() };
@@ -215,6 +235,7 @@ impl Status {
                 epoch: status.epoch,
             },
             count: status.count,
+            interest: Interest::parse(&status.interest),
             node: ActiveNode {
                 name: node.clone(),
                 key: NodeKey::from_bytes(key),
@@ -234,6 +255,7 @@ pub(crate) struct Claim {
     pub(super) incarnation: Incarnation,
     pub(super) session: Session,
     pub(super) count: u64,
+    pub(super) interest: Interest,
     pub(crate) node: ActiveNode,
 }
 
@@ -245,6 +267,7 @@ impl Claim {
             incarnation: agreed.incarnation,
             session: Session::first(ADOPTED),
             count: 0,
+            interest: Interest::Unknown,
             node: agreed.as_active(),
         }
     }

@@ -86,6 +86,7 @@ impl Replica {
             Input::SetAvailability(availability) => {
                 self.set_preference(self.preference.metric, availability);
             }
+            Input::SetInterest(interest) => self.set_interest(interest),
             Input::Relinquished => self.consensus(raft::Input::Relinquished),
             Input::SystemStopping => self.on_system_stopping(),
             Input::Leave => self.leave(),

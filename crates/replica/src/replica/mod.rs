@@ -82,7 +82,8 @@ pub use interface::services::ServiceRecords;
 pub use interface::task::{LeaderTask, TaskEnd, Work};
 pub use interface::write_id::WriteId;
 pub use interface::{Backlog, Effect, Environment, Input};
-pub use leadership::availability::{Availability, WorkHistory};
+pub use leadership::availability::Availability;
+pub use leadership::work::{WorkEnd, WorkHistory, WorkRecord};
 pub use serve::gathering::Gatherings;
 pub use serve::tasks::RecordLease;
 pub(crate) use status::hint::StoredHint;
@@ -436,6 +437,7 @@ impl Replica {
         self.forget_export();
         self.check_disk_progress();
         self.with_split_brain(|split, node, _| split.keep_contact(node));
+        self.look_for_workers();
         self.consider_hand_over();
         self.consult_autopilot();
         self.follow_pace();

@@ -295,7 +295,7 @@ impl Replica {
     fn may_hand_over_to(&self, key: NodeKey) -> bool {
         self.hand_over.is_allowed()
             && !self.has_doubtful_claim()
-            && self.metric_of(key) == Some(self.metric)
+            && self.metric_of(key) == Some(self.own_rank())
             && !self.is_stopping(key)
             && self.may_change_voters()
     }

@@ -10,6 +10,7 @@ use crate::channel::keys::Nonces;
 use crate::channel::link::{Link, Session};
 use crate::failover::Failover;
 use crate::name::Metric;
+use crate::presence::Interest;
 use crate::replica::{Availability, Config, Input};
 
 /// Starts nodes that have these metrics from their first moment.
@@ -191,6 +192,53 @@ fn the_lead_goes_to_the_fittest_of_nodes_that_have_all_failed_and_rests() {
     set_availability(&mut fleet, "a", Availability::Ready);
     fleet.run(1);
     assert_eq!(fleet.leaders(), ["a"]);
+}
+
+fn set_interest(fleet: &mut Fleet, names: &[&str], interest: Interest) {
+    for who in names {
+        fleet
+            .world
+            .step(&name(who), vec![Input::SetInterest(interest)]);
+    }
+}
+
+#[test]
+fn an_idle_node_leads_only_while_no_other_has_work() {
+    let mut fleet = three(elect);
+    set_interest(&mut fleet, &NAMES[..3], Interest::Idle);
+    for (who, interest, leader) in [
+        ("a", Interest::Idle, "a"),
+        ("c", Interest::Working, "c"),
+        ("b", Interest::Watching, "b"),
+        ("b", Interest::Unknown, "a"),
+        ("b", Interest::Idle, "c"),
+        ("a", Interest::Working, "a"),
+        ("a", Interest::Cancelled, "a"),
+    ] {
+        set_interest(&mut fleet, &[who], interest);
+        fleet.run(10);
+        assert_eq!(fleet.leaders(), [leader], "{who} is {interest:?}");
+    }
+    assert_eq!(
+        fleet.world.node("a").replica.troubles(),
+        [crate::Trouble::WorkCancelled { waiting: name("c") }]
+    );
+    fleet.world.kill("a");
+    assert_eq!(fleet.first_leader(1_500), "c");
+}
+
+#[test]
+fn the_only_node_with_work_leads_even_without_a_vote_or_a_metric() {
+    let names = ["a", "b", "c", "d", "e", "f", "g"];
+    let mut fleet = Fleet::electing().with(&names);
+    set_interest(&mut fleet, &names, Interest::Idle);
+    set_interest(&mut fleet, &["g"], Interest::Working);
+    set_availability(&mut fleet, "g", Availability::BackingOff);
+    fleet.run(3);
+    assert_eq!(fleet.leaders(), ["g"]);
+    set_interest(&mut fleet, &["f"], Interest::Working);
+    fleet.run(3);
+    assert_eq!(fleet.leaders(), ["f"]);
 }
 
 #[test]

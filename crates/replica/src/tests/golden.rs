@@ -1151,6 +1151,7 @@ fn records() {
         term: 7,
         metric: Metric::new(1.5).unwrap(),
         tags: Tags::default(),
+        interest: crate::Interest::Unknown,
     };
     for (mode, ring) in [("keyed", key), ("insecure", KeyRing::insecure())] {
         let birth = Status::online(&ring, speaker, 1, &condition);

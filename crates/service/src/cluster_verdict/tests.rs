@@ -360,3 +360,21 @@ fn a_remedy_is_one_that_can_work() {
     });
     assert_eq!(lines, expected);
 }
+
+#[test]
+fn failed_work_is_never_ok() {
+    let mut facts = site("a b c");
+    for (name, expected) in [
+        ("b", "degraded: the work has failed on b;"),
+        (
+            "a",
+            "degraded: no node is working, since the work has failed on a, b;",
+        ),
+    ] {
+        facts = facts.with(name, |it| {
+            it.status.metric = replica::Metric::FAILED.value()
+        });
+        let verdict = facts.verdict(0).to_string();
+        assert!(verdict.starts_with(expected), "{verdict}");
+    }
+}

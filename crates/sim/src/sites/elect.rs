@@ -6,7 +6,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use replica::{Bequest, Config, Failover, HandOver, Input, Metric, Name, Replica, WorkHistory};
+use replica::{
+    Bequest, Config, Failover, HandOver, Input, Metric, Name, Replica, WorkEnd, WorkHistory,
+};
 
 use super::SiteEvent;
 use crate::broker::Retained;
@@ -48,7 +50,8 @@ struct Span {
 #[derive(Default)]
 struct Program {
     work: WorkHistory,
-    /// When the program starts its failed work again.
+    has_started: bool,
+    /// When the program starts its work, or starts it again after a failure.
     resumes_at: Option<Micros>,
     bequest: Option<Bequest>,
 }
@@ -125,6 +128,7 @@ impl World {
         let (now, local) = (self.now, self.hosts[host].clock.read(self.now));
         let program = self.program(host);
         program.work.on_failure(local);
+        program.work.remove_worker(WorkEnd::GaveWay, local);
         program.resumes_at = resumes_after.map(|time| now + time);
     }
 
@@ -138,13 +142,23 @@ impl World {
         self.expect(self.now + WORK_TURN, SiteEvent::WorkTurn { host });
         let (now, local) = (self.now, self.hosts[host].clock.read(self.now));
         let program = self.program(host);
-        if program.resumes_at.take_if(|at| *at <= now).is_some() {
-            program.work.on_resumed();
+        if !std::mem::replace(&mut program.has_started, true) {
+            program
+                .resumes_at
+                .get_or_insert(now + host as Micros * SECOND);
         }
-        let availability = program.work.availability(local);
+        if program.resumes_at.take_if(|at| *at <= now).is_some() {
+            program.work.add_worker();
+        }
+        let (availability, interest) = (
+            program.work.availability(local),
+            program.work.interest(local),
+        );
         let replica = self.hosts[host].replica();
-        if replica.is_some_and(|replica| replica.availability() != availability) {
+        if replica.is_some_and(|it| (it.availability(), it.interest()) != (availability, interest))
+        {
             self.arrive(host, Input::SetAvailability(availability));
+            self.arrive(host, Input::SetInterest(interest));
         }
     }
 
@@ -209,6 +223,7 @@ impl World {
         let failover = self.plan.profile.failover().map(Failover::time);
         if nodes.len() > 1 {
             self.try_failed_work(best);
+            self.try_slow_start(best);
         }
         if failover.is_some() {
             self.try_outage(best);
@@ -258,6 +273,25 @@ impl World {
             host == best
         });
         self.happened("failed work gives up the lead");
+    }
+
+    fn try_slow_start(&mut self, best: usize) {
+        let resumes_at = Some(self.now + 10 * SECOND);
+        *self.program(best) = Program {
+            resumes_at,
+            ..Program::default()
+        };
+        self.await_leader(SECOND, "a node that has work", |host| host != best);
+        self.run_until(self.now + 8 * SECOND);
+        let checker = Checker::HandOverPace;
+        assert_ne!(
+            self.claimants(),
+            [best],
+            "{checker}: a node without work leads"
+        );
+        self.await_leader(7 * SECOND, "the best node, once it has work", |host| {
+            host == best
+        });
     }
 
     /// The leader's claim has no gap while the broker restarts.

@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 import inspect
 import os
-from collections.abc import Awaitable, Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from types import TracebackType
 from typing import Any, Literal, TypedDict, TypeVar
@@ -15,7 +15,7 @@ from ._arguments import check_callable, milliseconds, with_options_of
 from ._bridge import bridge, directories, hand_over_at_end, hiding_nothing
 from ._messaging import Consumer, Message, Output
 from ._state import Claim, Claiming, State, is_failure, is_stray_cancellation, while_held
-from .errors import OptionError, RaftError, error_of
+from .errors import Closed, OptionError, RaftError, error_of
 
 T = TypeVar("T")
 
@@ -23,6 +23,8 @@ StrPath = str | os.PathLike[str]
 
 #: The name of a PEM file, or its content.
 Pem = StrPath | bytes
+
+CALLBACKS = ("on_leader", "on_follower", "on_presence", "on_connection", "on_error", "log")
 
 _TIMES = (
     "request_timeout",
@@ -229,6 +231,7 @@ class RaftNode(State):
         on_leader: Callable[[int], object] | None = None,
         on_follower: Callable[[], object] | None = None,
         on_presence: Callable[[Literal["arrived", "changed", "departed"], ActiveNode], object] | None = None,
+        on_connection: Callable[[bool], object] | None = None,
         on_error: Callable[[RaftError], object] | None = None,
         log: Callable[[str], object] | None = None,
     ) -> None:
@@ -248,26 +251,28 @@ class RaftNode(State):
         `on_leader` is called with the fencing token when this node has become the only leader, `on_follower` when it no
         longer is, and `on_error` when it has stopped by itself. Without `on_error` the event loop's exception handler
         is told. `on_presence` gets "arrived", "changed" or "departed" and the other node; those that are already online
-        arrive first. A callback that is an `async def` runs as a task.
+        arrive first. `on_connection` learns when this node has connected, and when it has lost its connection. A
+        callback that is an `async def` runs as a task.
 
         Log lines go to `log`, or else to the logger "raft_over_mqtt". If that has no handler, warnings go to stderr,
         unless `stderr_warnings` is false.
 
         `ca`, `certificate` and `key` are the names of PEM files, or their content.
         """
-        calls = ("self", "__class__", "calls", "on_leader", "on_follower", "on_presence", "on_error", "log")
         # Copied first: under a debugger Python 3.12 adds to `locals()` while it is read.
         given = dict(locals())
-        given = {name: value for name, value in given.items() if name not in calls}
+        given = {name: value for name, value in given.items() if name not in ("self", "__class__", *CALLBACKS)}
         given["broker"] = broker if isinstance(broker, str) else list(broker)
         self._given = _options(given)
         self._stall_timeout = stall_timeout
         self._prints_warnings = stderr_warnings is not False
         self._store = ""
+        self._is_stopping = False
         self._calls: dict[str, Callable[..., object] | None] = {
             "leader": on_leader,
             "follower": on_follower,
             "presence": on_presence,
+            "connection": on_connection,
             "error": on_error,
             "log": log,
         }
@@ -297,9 +302,12 @@ class RaftNode(State):
         way.beat_for(self._stall_timeout)
         started = await way.ask("start", options=self._given)
         self._way, self._handle, self._failure = way, started["handle"], None
-        self._store = started["dataDir"]
+        self._store, self._is_stopping = started["dataDir"], False
         directories.add(self._store)
         hand_over_at_end()
+        if self._calls["leader"] is not None:
+            # A program that listens for the lead may act on it, like one that polls.
+            self.is_leader()
         self._telling = asyncio.create_task(self._tell())
 
     async def _tell(self) -> None:
@@ -319,7 +327,7 @@ class RaftNode(State):
             elif event == "log" and self._calls["log"] is None:
                 self._log(told["line"], told["level"], told["warning"])
             else:
-                values = {"leader": ("token",), "log": ("line",)}.get(event, ())
+                values = {"leader": ("token",), "log": ("line",), "connection": ("connected",)}.get(event, ())
                 self._call(event, *(told[name] for name in values))
 
     def _fail(self, error: RaftError) -> None:
@@ -357,6 +365,7 @@ class RaftNode(State):
         """Give up its locks and elections, hand the lead over if it has it, and stop."""
         if self._handle is None or self._way is None:
             return
+        self._is_stopping = True
         await self._way.ask("stop", on=self._handle)
         if self._telling is not None and not self._way.has_ended:
             # Not awaited itself: cancelled with this, it would not tell the end.
@@ -410,22 +419,48 @@ class RaftNode(State):
         """Wait until this node is the only leader: `async with node.leadership() as lead`."""
         return Claiming(lambda: self._claim("lead"))
 
-    async def while_leader(self, work: Callable[[Claim], Awaitable[T]]) -> T:
-        """Run `work` while this node is the only leader.
+    async def try_lead(self, work: Callable[[Claim], Awaitable[T]]) -> T | None:
+        """Run `work` whenever this node leads, until it returns by itself or the node is stopped.
 
-        It is cancelled when that is lost, and begins anew when the node leads again, until it ends by itself.
+        It is cancelled when the lead is lost, and a planned hand-over then waits up to 10 s for its `finally` blocks.
 
-        If `work` raises, so does this, and another node takes over. This node then leads only if no other can, until
-        `while_leader` is called again and a back-off has passed. Cancelling this call is no failure.
+        Before this call and after its end, the node leaves the lead to nodes that have work. If `work` raises, so does
+        this, and the node also stays behind the others for a back-off, which outlasts a restart.
         """
         check_callable(work, "work")
-        await self._ask("resumeWork")
-        try:
+        with await self._worker(gives_way=True):
             return await while_held(self.leadership, work)
-        except BaseException as error:
-            if is_failure(error) or is_stray_cancellation(error):
-                await self._report_failure()
-            raise
+        return None
+
+    async def while_leader(self, work: Callable[[Claim], Awaitable[T]]) -> T:
+        """Like :meth:`try_lead`, but keep the lead unless `work` raises, and raise `Closed` when the node stops."""
+        check_callable(work, "work")
+        with await self._worker(gives_way=False):
+            return await while_held(self.leadership, work)
+
+    async def _worker(self, *, gives_way: bool) -> contextlib.AbstractContextManager[None]:
+        """Declare work. The result reports how its block ends, and can be used on any thread."""
+        way, _ = self._running()
+        handle = (await self._ask("beginWork", givesWay=gives_way))["handle"]
+
+        @contextlib.contextmanager
+        def reporting() -> Iterator[None]:
+            try:
+                yield
+            except BaseException as error:
+                is_stopped = isinstance(error, Closed) and self._is_stopping
+                # A forked process has no native part, and a thread no event loop.
+                with contextlib.suppress(RuntimeError):
+                    if not is_stopped and (is_failure(error) or is_stray_cancellation(error)):
+                        way.engine.crashed(handle)
+                with contextlib.suppress(RuntimeError):
+                    way.engine.close(handle)
+                if not (is_stopped and gives_way):
+                    raise
+            else:
+                way.release(handle)
+
+        return reporting()
 
     async def consume(
         self, name: str, filters: str | Sequence[str], handler: Callable[[Message, Output], object]
@@ -446,11 +481,6 @@ class RaftNode(State):
     async def remove_consumer(self, name: str) -> None:
         """Delete a consumer's session from the broker, with all messages that it has not handled."""
         await self._ask("removeConsumer", name=name)
-
-    async def _report_failure(self) -> None:
-        # A node that has stopped, or belongs to the parent of a fork, has no lead to give up.
-        with contextlib.suppress(RaftError, RuntimeError):
-            await self._ask("reportFailure")
 
     async def step_down(self, seconds: float = 60) -> None:
         """Leave the lead to any other node for this time. A later call replaces the time, so 0 ends the step-down."""

@@ -479,7 +479,7 @@ class RaftNode(_State[_node.RaftNode]):
         self._callbacks: _Callbacks | None = None
         #: The threads that are inside `consume`.
         self._consuming: set[int] = set()
-        for name in ("on_leader", "on_follower", "on_presence", "on_error", "log"):
+        for name in _node.CALLBACKS:
             if options.get(name) is not None:
                 check_plain_function(options[name], name)
                 self._callbacks = self._callbacks or _Callbacks()
@@ -536,20 +536,21 @@ class RaftNode(_State[_node.RaftNode]):
         """Wait until this node is the only leader: `with node.leadership() as lead`."""
         return _claim(self._inner.leadership())[0]
 
-    def while_leader(self, work: Callable[[Claim], T]) -> T:
-        """Run `work` when this node is the only leader, and anew if it was lost meanwhile.
+    def try_lead(self, work: Callable[[Claim], T]) -> T | None:
+        """Run `work` on this thread whenever the node leads, as :meth:`raft_over_mqtt.RaftNode.try_lead`.
 
-        It cannot be interrupted: it has to look at `lead.is_held` before each step. If it raises, another node takes
-        over, as in :meth:`raft_over_mqtt.RaftNode.while_leader`.
+        It cannot be interrupted, so it has to check `lead.is_held` before each step.
         """
         check_plain_function(work, "work")
-        _wait(self._inner._ask("resumeWork"))
-        try:
+        with _wait(self._inner._worker(gives_way=True)):
             return _while_held(self.leadership, work)
-        except BaseException as error:
-            if _state.is_failure(error):
-                _end(self._inner._report_failure())
-            raise
+        return None
+
+    def while_leader(self, work: Callable[[Claim], T]) -> T:
+        """Like :meth:`try_lead`, but keep the lead unless `work` raises, and raise `Closed` when the node stops."""
+        check_plain_function(work, "work")
+        with _wait(self._inner._worker(gives_way=False)):
+            return _while_held(self.leadership, work)
 
     def consume(self, name: str, filters: str | Sequence[str], handler: Callable[[Message, Output], object]) -> None:
         """Call `handler` on this thread, as :meth:`raft_over_mqtt.RaftNode.consume`. It cannot be interrupted."""

@@ -134,6 +134,8 @@ pub enum Input {
     SetMetric(Metric),
     /// The program's fitness for the leader's work changed.
     SetAvailability(Availability),
+    /// The program's interest in the lead changed.
+    SetInterest(crate::presence::Interest),
     /// The cluster keys changed: the first seals, all are accepted. The sessions to come need a new
     /// [`SessionPlan`](crate::SessionPlan); the present one's will stays as it was left at the broker.
     SetKeys(KeyRing),

@@ -20,7 +20,7 @@ use crate::presence::OBSERVER;
 use crate::replica::leadership::advantage::Advantages;
 use crate::replica::leadership::clear_change::MetricHistory;
 use crate::replica::status::WITNESS;
-use crate::replica::{Availability, HandOver, Phase, Replica, TransferReason};
+use crate::replica::{HandOver, Phase, Replica, TransferReason};
 
 /// For how long a change of the leader makes the next one slower.
 const MEMORY: Duration = Duration::from_secs(3_600);
@@ -60,8 +60,8 @@ pub(crate) struct HandOverState {
     displaced: Option<NodeKey>,
     /// Whether the present leader came to lead because of an outage.
     is_by_outage: bool,
-    /// The configuration and the own metric that the advantages were worked out with.
-    compared: Option<(Index, Metric)>,
+    /// The configuration, the own rank and the preference for workers that the advantages were worked out with.
+    compared: Option<(Index, Metric, bool)>,
     deadline: Option<Time>,
 }
 
@@ -163,9 +163,9 @@ impl Replica {
     pub(crate) fn consider_hand_over(&mut self) {
         self.forget_giver();
         self.hand_over.deadline = None;
-        let (plan, reason) = match self.availability() {
-            Availability::Ready => (self.hand_over.plan, TransferReason::Metric),
-            _ => (Some(HandOver::EAGER), TransferReason::SteppedDown),
+        let (plan, reason) = match self.gives_way() {
+            false => (self.hand_over.plan, TransferReason::Metric),
+            true => (Some(HandOver::EAGER), TransferReason::SteppedDown),
         };
         let Some(plan) = plan.filter(|_| self.phase == Phase::Running) else {
             return;
@@ -207,10 +207,12 @@ impl Replica {
     /// Updates the advantages if a metric, the members or the nodes online have changed.
     fn compare_metrics(&mut self, plan: HandOver) {
         let Some(raft) = &self.raft else { return };
-        let basis = (raft.configuration_index(), self.metric);
-        let mut events = self.presence.pending_events().iter();
-        let has_news = events.any(|event| event.node().role != OBSERVER);
-        if self.hand_over.compared.replace(basis) == Some(basis) && !has_news {
+        let basis = (
+            raft.configuration_index(),
+            self.own_rank(),
+            self.preference.prefers_workers,
+        );
+        if self.hand_over.compared.replace(basis) == Some(basis) && !self.has_news_of_nodes() {
             return;
         }
         let configuration = raft.configuration();
@@ -219,7 +221,7 @@ impl Replica {
         if let Some(history) = &mut self.hand_over.history {
             history.record(&nodes, self.now);
         }
-        let over_us = margins(&nodes, Some(self.metric), plan);
+        let over_us = margins(&nodes, Some(self.own_rank()), plan);
         nodes.retain(|(_, key)| !configuration.is_voter(*key));
         let over_voter = margins(&nodes, worst.map(|(metric, _)| metric), plan);
         let (ours, votes) = (
@@ -243,7 +245,11 @@ impl Replica {
             .filter_map(|key| Some((self.metric_of(key)?, configuration.name(key)?, key)))
             .collect();
         if self.grows() {
-            nodes.extend(self.best_outsiders(configuration));
+            let needs_any = nodes
+                .iter()
+                .all(|(metric, ..)| *metric >= Metric::STEPPED_DOWN);
+            let outsiders = self.best_outsiders(configuration).into_iter();
+            nodes.extend(outsiders.filter(|(metric, ..)| needs_any || metric.is_set()));
         }
         nodes.sort_unstable();
         nodes
@@ -253,13 +259,17 @@ impl Replica {
     }
 
     fn best_outsiders(&self, configuration: &Configuration) -> Vec<(Metric, &str, NodeKey)> {
-        let own = (self.metric, self.endpoint.name.as_str(), self.endpoint.key);
+        let own = (
+            self.own_rank(),
+            self.endpoint.name.as_str(),
+            self.endpoint.key,
+        );
         let others = self.presence.active();
         let mut nodes: Vec<_> = others
             .filter(|node| node.role != OBSERVER && node.role != WITNESS)
-            .map(|node| (node.metric, node.name.as_str(), node.key))
+            .map(|node| (self.rank_of(node), node.name.as_str(), node.key))
             .chain((!self.witness).then_some(own))
-            .filter(|(metric, _, key)| metric.is_set() && !configuration.is_member(*key))
+            .filter(|(_, _, key)| !configuration.is_member(*key))
             .collect();
         if nodes.len() > MAX_OUTSIDERS {
             nodes.select_nth_unstable(MAX_OUTSIDERS);
@@ -276,7 +286,7 @@ impl Replica {
         let voters = self.raft.as_ref().map(|raft| &raft.configuration().voters);
         let name = voters.and_then(|voters| voters.get(&giver));
         let node = name.and_then(|name| self.presence.get(name.as_str()));
-        if node.is_none_or(|node| node.key != giver || node.metric >= Metric::STEPPED_DOWN) {
+        if node.is_none_or(|node| node.key != giver || self.rank_of(node) >= Metric::STEPPED_DOWN) {
             self.hand_over.giver = None;
         }
     }
@@ -285,7 +295,7 @@ impl Replica {
     fn successor_by_metric(&self, plan: HandOver) -> Option<(NodeKey, Time)> {
         // No older build follows clear changes.
         let may_be_older = self.hand_over.giver.is_some() && self.hand_over.history.is_none();
-        if !self.metric.is_set() && may_be_older {
+        if !self.own_rank().is_set() && may_be_older {
             return None;
         }
         let raft = self.raft.as_ref()?;
@@ -300,10 +310,10 @@ impl Replica {
         let state = &self.hand_over;
         let is_after_outage = state.is_by_outage && self.now < state.outage_until;
         let displaced = state.displaced.filter(|_| is_after_outage);
-        let due_at = |(key, lasted_at): (NodeKey, Time)| match self.availability() {
-            Availability::Ready if displaced == Some(key) => (key, state.since),
-            Availability::Ready => (key, lasted_at),
-            _ => (key, self.preference.since.max(state.since)),
+        let due_at = |(key, lasted_at): (NodeKey, Time)| match self.gives_way() {
+            false if displaced == Some(key) => (key, state.since),
+            false => (key, lasted_at),
+            true => (key, self.preference.since.max(state.since)),
         };
         better
             .filter(could_lead)

@@ -14,3 +14,4 @@ mod leaving;
 pub(super) mod pace;
 mod rank;
 pub(super) mod transfer;
+pub(super) mod work;

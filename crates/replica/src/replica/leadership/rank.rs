@@ -17,14 +17,14 @@ impl Replica {
             return;
         }
         let Some(raft) = &self.raft else { return };
-        let own = (self.metric, &self.endpoint.name);
+        let own = (self.own_rank(), &self.endpoint.name);
         let configuration = raft.configuration();
         let is_voter = |node: &&ActiveNode| {
             configuration.is_voter(node.key) && !configuration.is_witness(node.key)
         };
         let others = self.presence.active().filter(is_voter);
         let better = others
-            .filter(|node| (node.metric, &node.name) < own)
+            .filter(|node| (self.rank_of(node), &node.name) < own)
             .count();
         // Statuses in which many names share a voter's key do not make us wait for ever.
         let rank = better.min(raft.configuration().all_voters().count());

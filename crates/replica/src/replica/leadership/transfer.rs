@@ -142,7 +142,7 @@ impl Replica {
         let rank = |key: NodeKey| {
             let node = nodes.clone().find(|node| node.key == key);
             node.map_or((true, None), |node| {
-                (false, Some((node.metric, node.name.clone())))
+                (false, Some((self.rank_of(node), node.name.clone())))
             })
         };
         let candidates = configuration.voters.keys().copied();

@@ -351,8 +351,10 @@ impl Replica {
     pub(super) fn preference(&self, key: NodeKey) -> (bool, Option<Metric>, String) {
         let mut nodes = self.presence.active();
         let metric = match key == self.endpoint.key {
-            true => Some(self.metric),
-            false => nodes.find(|node| node.key == key).map(|node| node.metric),
+            true => Some(self.own_rank()),
+            false => nodes
+                .find(|node| node.key == key)
+                .map(|node| self.rank_of(node)),
         };
         (metric.is_none(), metric, self.called(key))
     }

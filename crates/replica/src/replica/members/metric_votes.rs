@@ -36,14 +36,14 @@ impl MetricVotes {
 }
 
 impl Replica {
-    /// The metric of this node, or of a member that is online.
+    /// The metric that ranks this node, or a member that is online.
     pub(crate) fn metric_of(&self, key: NodeKey) -> Option<Metric> {
         if key == self.endpoint.key {
-            return Some(self.metric);
+            return Some(self.own_rank());
         }
         let name = self.raft.as_ref()?.configuration().name(key)?;
         let node = self.presence.get(name).filter(|node| node.key == key)?;
-        Some(node.metric)
+        Some(self.rank_of(node))
     }
 
     /// The one with the worst metric among the other voters that are online and could lead.

@@ -79,6 +79,7 @@ impl Replica {
             term: term.0,
             metric: self.metric,
             tags: self.board.tags.clone(),
+            interest: self.interest(),
         }
     }
 

@@ -6,14 +6,17 @@ use std::mem::discriminant;
 
 use crate::channel::link::Link;
 use crate::pair::Pair;
-use crate::replica::{Event, Phase, Replica};
+use crate::replica::{Availability, Event, Phase, Replica};
 use crate::trouble::Trouble;
 
 impl Replica {
     /// The present troubles, most serious first.
     pub fn troubles(&self) -> Vec<Trouble> {
         let mut troubles = self.logged_troubles();
-        // These two have log lines of their own: one for each connection attempt, and one for each lost disk.
+        // These have log lines of their own: one for each failure, each lost disk and each connection attempt.
+        troubles.extend(
+            (self.availability() == Availability::BackingOff).then_some(Trouble::WorkFailedLately),
+        );
         troubles.extend(self.wiped());
         troubles.extend(self.lost_brokers());
         if let Some(cut_off) = self.ask_pair(Pair::cut_off_trouble) {
@@ -37,6 +40,7 @@ impl Replica {
         troubles
             .chain(self.lobby.standing_trouble().cloned())
             .chain(self.conflict_troubles())
+            .chain(self.cancelled_work())
             .chain(self.filling())
             .chain(self.disk.troubles())
             .chain(self.pair_troubles().into_iter().flatten())

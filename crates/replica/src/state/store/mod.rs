@@ -197,7 +197,7 @@ impl Store {
     }
 
     /// Whether no user has written anything that is still there.
-    pub(crate) fn is_free_of_user_keys(&self) -> bool {
+    pub fn is_free_of_user_keys(&self) -> bool {
         // Keys that begin alike stand together: if the first and the last do, so do all between them.
         let ends = [self.pairs.first_key_value(), self.pairs.last_key_value()];
         let mut ends = ends.into_iter().flatten();

@@ -1,11 +1,18 @@
-//! Removes the data directories that a program leaves behind if it draws a new id at each start.
+//! Removes the data directories that a program leaves behind if it takes a new name at each start.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
+use store::{RealDisk, Store};
+
+use crate::files::{archive, set_aside};
+
 /// A directory is abandoned once so many others were made since it was last written.
 const SUCCESSORS: usize = 8;
+
+/// How many directories one call reads.
+const MAX_EXAMINED: usize = 32;
 
 struct DataDir {
     path: PathBuf,
@@ -28,21 +35,42 @@ impl DataDir {
     }
 }
 
-/// Removes the abandoned data directories in this folder that no process uses. What cannot be removed stays.
-pub(crate) fn remove(folder: &Path) {
+/// Removes the abandoned data directories in this folder that no process uses, and that hold no keys.
+pub fn remove_abandoned(folder: &Path) {
+    remove_if(folder, is_free_of_keys);
+}
+
+fn remove_if(folder: &Path, is_disposable: fn(&Path) -> bool) {
     let entries = fs::read_dir(folder).into_iter().flatten().flatten();
-    let dirs: Vec<DataDir> = entries
+    let mut dirs: Vec<DataDir> = entries
         .filter_map(|dir| DataDir::read(dir.path()))
         .collect();
-    for dir in &dirs {
-        let successors = dirs.iter().filter(|other| other.made > dir.written);
-        if successors.count() >= SUCCESSORS
-            && let Ok(lock) = File::open(dir.path.join("LOCK"))
+    dirs.sort_by_key(|dir| std::cmp::Reverse(dir.made));
+    let Some(successor) = dirs.get(SUCCESSORS - 1) else {
+        return;
+    };
+    for dir in dirs
+        .iter()
+        .filter(|dir| dir.written < successor.made)
+        .take(MAX_EXAMINED)
+    {
+        if let Ok(lock) = File::open(dir.path.join("LOCK"))
             && lock.try_lock().is_ok()
+            && is_disposable(&dir.path)
         {
             let _ = fs::remove_dir_all(&dir.path);
         }
     }
+}
+
+/// A directory that cannot be read may hold keys.
+fn is_free_of_keys(dir: &Path) -> bool {
+    let is_empty = || {
+        Store::read(&RealDisk::peek(dir))
+            .is_ok_and(|it| it.durable.snapshot.is_none() && it.durable.entries.is_empty())
+    };
+    set_aside::newest(dir).is_none()
+        && archive::peek(dir).map_or_else(is_empty, |state| !state.has_user_keys())
 }
 
 #[cfg(test)]
@@ -71,7 +99,9 @@ mod tests {
         kept.extend((10..18).map(|at| make(&format!("new-{at}"), at, at)));
         kept.push(folder.path().join("foreign"));
         fs::create_dir(folder.path().join("foreign")).unwrap();
-        remove(folder.path());
+        remove_abandoned(folder.path());
+        assert!(abandoned.exists(), "it cannot be read");
+        remove_if(folder.path(), |_| true);
         assert!(!abandoned.exists());
         assert!(kept.iter().all(|dir| dir.exists()));
     }

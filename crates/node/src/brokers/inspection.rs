@@ -1,0 +1,154 @@
+//! The background checks of a node of `elect`: it warns of an unfit broker, and removes the topics of abandoned names.
+//!
+//! Each uses a connection of its own and gives up silently, because a broker may answer a forbidden topic by hanging up.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use mqtt::{Event, Events, Incoming, Publisher, Qos, SessionSetup};
+use replica::{Name, Topics};
+use tokio::time::timeout;
+
+use super::identity::{SYSTEM_TOPICS, clustered_service, identify};
+use crate::doctor::AsTiebreaker;
+use crate::handle::shared::Shared;
+use crate::messaging::Endpoint;
+
+/// How long a broker may take to send its next system topic, or its next retained status.
+const SYSTEM_PAUSE: Duration = Duration::from_secs(2);
+const STATUS_PAUSE: Duration = Duration::from_millis(100);
+
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
+
+const MAX_MESSAGES: usize = 1_024;
+
+/// How many offline nodes keep their statuses, and how many further statuses one new node removes.
+const KEPT_STATUSES: usize = 8;
+const MAX_REMOVED: usize = 16;
+
+/// Warns if the broker is clustered or bridged. It looks again after each outage, since a new bridge needs a restart.
+pub(crate) async fn warn_of_unfit_broker(endpoint: &Endpoint, shared: &Shared) -> Option<()> {
+    let mut status = shared.status.subscribe();
+    let flaw = loop {
+        status.wait_for(|it| it.connected).await.ok()?;
+        if let Some(service) = clustered_service(&endpoint.mqtt.url()) {
+            break format!("is a cluster ({service})");
+        }
+        if let Some(flaw) = read_flaw(endpoint).await {
+            break flaw;
+        }
+        // A broker may allow one connection for each login without saying so. The check itself then ends the node's.
+        if !endpoint.has_spare_connections() {
+            return None;
+        }
+        status.wait_for(|it| !it.connected).await.ok()?;
+    };
+    endpoint.log.warn(&format!(
+        "the broker {flaw}. `elect` trusts it to be one process: nodes on different ends can both lead once the link between those fails. Connect all nodes to the same broker process, or see \"A cluster that does not trust its broker\" in docs/library.md"
+    ));
+    None
+}
+
+async fn read_flaw(endpoint: &Endpoint) -> Option<String> {
+    let (publisher, mut events) = connect(endpoint, &SYSTEM_TOPICS).await?;
+    let messages = collect(&mut events, SYSTEM_PAUSE).await;
+    publisher.disconnect().await;
+    identify(&messages)
+        .into_iter()
+        .find_map(|finding| match finding {
+            AsTiebreaker::Clustered(what) => Some(format!("is a cluster ({what})")),
+            AsTiebreaker::Bridged(_) => Some("has a bridge".to_owned()),
+            _ => None,
+        })
+}
+
+/// Removes the retained topics of some offline nodes. Only a node with a new data directory calls this, so a site with
+/// fixed names keeps its statuses.
+pub(crate) async fn remove_abandoned_topics(
+    endpoint: &Endpoint,
+    shared: &Shared,
+    topics: &Topics,
+) -> Option<()> {
+    let mut status = shared.status.subscribe();
+    status.wait_for(|it| it.connected).await.ok()?;
+    let (publisher, mut events) =
+        connect(endpoint, &[&format!("{}/nodes/+/status", topics.root())]).await?;
+    let statuses = collect(&mut events, STATUS_PAUSE).await;
+    let offline: Vec<Name> = statuses
+        .iter()
+        .filter_map(|it| offline_node(it, topics))
+        .collect();
+    let remove = async {
+        let excess = offline.len().checked_sub(KEPT_STATUSES)?;
+        // A voter's flag may still matter to its peer.
+        let voters = status
+            .wait_for(|it| it.leader.is_some() && !it.voters.is_empty())
+            .await
+            .ok()?
+            .voters
+            .clone();
+        let online = shared.online.list();
+        let is_abandoned = |name: &&Name| {
+            !voters.iter().any(|it| it == name.as_str())
+                && !online.iter().any(|it| it.name == **name)
+        };
+        for name in offline
+            .iter()
+            .filter(is_abandoned)
+            .take(excess.min(MAX_REMOVED))
+        {
+            for topic in [topics.status(name), topics.flag(name)] {
+                publisher
+                    .publish(topic, Bytes::new(), Qos::AtLeastOnce, true)
+                    .ok()?;
+            }
+        }
+        Some(())
+    };
+    let until_disconnected =
+        async { while !matches!(events.next().await, None | Some(Event::Disconnected { .. })) {} };
+    if publisher.epoch().is_some() {
+        tokio::select! {
+            _ = remove => {}
+            () = until_disconnected => {}
+        }
+    }
+    publisher.disconnect().await;
+    None
+}
+
+fn offline_node(message: &Incoming, topics: &Topics) -> Option<Name> {
+    let status: serde_json::Value = serde_json::from_slice(&message.payload).ok()?;
+    let name = Name::new(status["node"].as_str()?).ok()?;
+    (message.retained && status["state"] == "offline" && message.topic == topics.status(&name))
+        .then_some(name)
+}
+
+/// Begins to connect and to subscribe. The broker may refuse some of the filters.
+async fn connect(endpoint: &Endpoint, filters: &[&str]) -> Option<(Publisher, Events)> {
+    let (options, id) = (endpoint.options().await.ok()?, endpoint.client_id().ok()?);
+    let (publisher, events) = mqtt::connect(options, move |_| {
+        SessionSetup::without_will(id.clone(), Vec::new())
+    })
+    .ok()?;
+    publisher
+        .subscribe(filters.iter().map(|it| (it.to_string(), Qos::AtMostOnce)))
+        .ok()?;
+    Some((publisher, events))
+}
+
+/// Returns the messages until the connection ends, or until the broker pauses after answering a subscription.
+async fn collect(events: &mut Events, pause: Duration) -> Vec<Incoming> {
+    let (mut messages, mut limit) = (Vec::new(), CONNECT_TIMEOUT);
+    while messages.len() < MAX_MESSAGES
+        && let Ok(Some(event)) = timeout(limit, events.next()).await
+    {
+        match event {
+            Event::Message(message) => messages.push(message),
+            Event::Subscribed { .. } | Event::SubscribeRefused { .. } => limit = pause,
+            Event::Disconnected { .. } => break,
+            _ => {}
+        }
+    }
+    messages
+}

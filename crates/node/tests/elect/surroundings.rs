@@ -1,0 +1,117 @@
+//! A node of `elect` warns of an unfit broker or directory, and cleans up after abandoned names.
+
+use raft_over_mqtt::RaftNode;
+use raft_over_mqtt::testing::TestCluster;
+use testkit::{Broker, PlainClient, SlowPath, temp_dir};
+
+use super::electing;
+use crate::common::{SOON, until};
+
+fn has_warned(node: &RaftNode, words: &str) -> bool {
+    node.log_lines(0)
+        .iter()
+        .any(|it| it.level != "info" && it.message.contains(words))
+}
+
+fn contains(packet: &[u8], text: &str) -> bool {
+    packet.windows(text.len()).any(|it| it == text.as_bytes())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_bridge_is_reported() {
+    if !testkit::mosquitto_or_skip() {
+        return;
+    }
+    let (far, dir) = (Broker::start(), temp_dir());
+    let near = Broker::builder()
+        .bridge(&far)
+        .line("notifications true")
+        .start();
+    let node = electing(&near.url(), "gw-1", &dir).start().await.unwrap();
+    until(SOON, "a warning", || has_warned(&node, "has a bridge")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_broker_that_hangs_up_at_system_topics_keeps_the_node() {
+    let (broker, dir) = (Broker::start(), temp_dir());
+    let path = SlowPath::hanging_up_at(broker.port(), |packet| contains(packet, "$SYS"), &[]);
+    let node = electing(&path.url(), "gw-1", &dir).start().await.unwrap();
+    until(SOON, "the check", || {
+        path.hang_ups() > 0 && node.is_leader()
+    })
+    .await;
+    assert!(!has_warned(&node, "connection"), "{:#?}", node.log_lines(0));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn two_nodes_fail_over_on_a_broker_that_hangs_up_at_their_flags() {
+    let broker = Broker::start();
+    let path = SlowPath::hanging_up_at(broker.port(), |packet| contains(packet, "/pair/"), &[]);
+    let url = path.url();
+    let mut cluster =
+        TestCluster::start_with(["a"], move |_, name| RaftNode::elect(&url, name)).await;
+    cluster.add("b").await;
+    cluster
+        .wait_until(|| {
+            cluster
+                .nodes()
+                .iter()
+                .any(|it| has_warned(it, "uses raft/default/pair/+"))
+        })
+        .await;
+    let leader = cluster.leader().await;
+    cluster.kill(leader.name());
+    assert_ne!(cluster.leader().await.name(), leader.name());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_directory_in_memory_is_reported_with_the_first_key() {
+    let Ok(dir) = testkit::TempDir::new_in("/dev/shm") else {
+        return testkit::skip("needs /dev/shm");
+    };
+    let broker = Broker::start();
+    let node = electing(&broker.url(), "gw-1", &dir).start().await.unwrap();
+    node.wait_for_leader(SOON).await.unwrap();
+    assert!(!has_warned(&node, "in memory"));
+    node.put("door", "open").await.unwrap();
+    assert!(has_warned(&node, "in memory") && has_warned(&node, "`data_dir`"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn abandoned_names_lose_their_statuses_and_directories_but_no_keys() {
+    let (broker, dir) = (Broker::start(), temp_dir());
+    let start = async |name: &str, cluster: &str| {
+        let node = electing(&broker.url(), name, &dir)
+            .cluster(cluster)
+            .start()
+            .await
+            .unwrap();
+        node.wait_for_leader(SOON).await.unwrap();
+        node
+    };
+    let (keeper, _first) = tokio::join!(start("keeper", "other"), start("gw-1", "default"));
+    keeper.put("door", "open").await.unwrap();
+    keeper.shutdown().await.unwrap();
+    for number in 0..12 {
+        start(&format!("job-{number}"), "default")
+            .await
+            .shutdown()
+            .await
+            .unwrap();
+    }
+    let _last = start("last", "default").await;
+    let statuses = || {
+        PlainClient::connect(&broker.url())
+            .retained("raft/default/nodes/+/status")
+            .len()
+    };
+    until(SOON, "eight offline and two online statuses", || {
+        statuses() <= 10
+    })
+    .await;
+    raft_over_mqtt::remove_abandoned(dir.path());
+    assert_eq!(
+        ["keeper", "gw-1", "job-0", "job-11"].map(|it| dir.path().join(it).exists()),
+        [true, true, false, true]
+    );
+}

@@ -1,0 +1,291 @@
+//! Tracks the work that a program runs on the leader, and derives the node's fitness to lead from it.
+
+use std::time::Duration;
+
+use raft::Time;
+use serde::{Deserialize, Serialize};
+
+use super::availability::Availability;
+use crate::presence::Interest;
+
+/// How long a node stays behind the others after its work has failed. Each further failure doubles it.
+const FIRST_BACK_OFF: Duration = Duration::from_secs(10);
+const LONGEST_BACK_OFF: Duration = Duration::from_secs(300);
+
+/// Earlier failures are forgotten this long after their back-off has ended.
+const FAILURE_MEMORY: Duration = Duration::from_secs(600);
+
+/// How long a program has to restart cancelled work, or to shut down, before that is reported.
+const CANCEL_GRACE: Duration = Duration::from_secs(3);
+
+/// A process that dies cannot report a failure, and may just have been killed. It is in a crash loop once it has been
+/// restarted this often in a row, each time within [`CRASH_WINDOW`] of starting its work.
+const CRASH_LOOP: u32 = 3;
+const CRASH_WINDOW: Duration = Duration::from_secs(20);
+
+/// How a call such as `lead` has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WorkEnd {
+    /// The work has returned, and the node keeps the lead.
+    Finished,
+    /// The call was dropped, and the node keeps the lead.
+    Cancelled,
+    /// The node leaves the lead to others.
+    GaveWay,
+}
+
+/// A program's work, failures and step-downs. It outlives the [`Replica`](crate::Replica) when the node joins another cluster.
+#[derive(Clone, Debug, Default)]
+pub struct WorkHistory {
+    /// How many calls such as `lead` and `consume` are running.
+    workers: usize,
+    last_end: Option<(WorkEnd, Time)>,
+    is_watched: bool,
+    is_unresponsive: bool,
+    stepped_down_until: Time,
+    has_failed: bool,
+    back_off: Duration,
+    back_off_until: Time,
+    started_at: Option<Time>,
+    crashes: u32,
+}
+
+/// The part of a [`WorkHistory`] that outlasts the process. Times are in milliseconds, and count from 1970.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WorkRecord {
+    back_off: u64,
+    back_off_until: u64,
+    started_at: Option<u64>,
+    crashes: u32,
+}
+
+impl WorkHistory {
+    /// Continues the history of an earlier process. A wrong wall clock costs at most one back-off.
+    pub fn restore(record: &WorkRecord, wall_clock: Duration, now: Time) -> WorkHistory {
+        let mut history = WorkHistory::default();
+        let until = Duration::from_millis(record.back_off_until);
+        if wall_clock.abs_diff(until) < FAILURE_MEMORY {
+            history.back_off = Duration::from_millis(record.back_off).min(LONGEST_BACK_OFF);
+            history.back_off_until = now + until.saturating_sub(wall_clock).min(history.back_off);
+        }
+        if record
+            .started_at
+            .is_some_and(|at| wall_clock.abs_diff(Duration::from_millis(at)) < CRASH_WINDOW)
+        {
+            history.crashes = record.crashes.saturating_add(1);
+        }
+        if history.crashes >= CRASH_LOOP {
+            history.back_off(now);
+        }
+        history
+    }
+
+    /// Returns what the next process has to know.
+    pub fn record(&self, wall_clock: Duration, now: Time) -> WorkRecord {
+        let on_wall = |at: Time| {
+            (wall_clock + at.since(now))
+                .saturating_sub(now.since(at))
+                .as_millis() as u64
+        };
+        WorkRecord {
+            back_off: self.back_off.as_millis() as u64,
+            back_off_until: on_wall(self.back_off_until),
+            started_at: self.started_at.map(on_wall),
+            crashes: self.crashes,
+        }
+    }
+
+    /// A call such as `lead` begins to wait for the lead. That ends a failure, but not its back-off.
+    pub fn add_worker(&mut self) {
+        self.workers += 1;
+        self.has_failed = false;
+    }
+
+    /// Such a call has ended.
+    pub fn remove_worker(&mut self, end: WorkEnd, now: Time) {
+        self.workers = self.workers.saturating_sub(1);
+        self.last_end = Some((end, now));
+        if self.workers == 0 {
+            self.on_clean_end();
+        }
+    }
+
+    /// The work or the node has ended without a crash. Returns whether that changes the record.
+    pub fn on_clean_end(&mut self) -> bool {
+        self.crashes = 0;
+        self.started_at.take().is_some()
+    }
+
+    /// The program asks whether it leads, so it may act on the answer. Returns whether that is news.
+    pub fn on_watched(&mut self) -> bool {
+        !std::mem::replace(&mut self.is_watched, true)
+    }
+
+    /// The program waits for the lead, perhaps without a worker.
+    pub fn on_lead_wanted(&mut self) {
+        (self.is_watched, self.last_end) = (true, None);
+    }
+
+    /// The program has got the lead. Returns whether that starts a worker's work.
+    pub fn on_lead_granted(&mut self, now: Time) -> bool {
+        self.started_at = (self.workers > 0).then_some(now);
+        self.started_at.is_some()
+    }
+
+    /// The event loop of a program in another language hangs, or runs again.
+    pub fn set_unresponsive(&mut self, is_unresponsive: bool) {
+        self.is_unresponsive = is_unresponsive;
+    }
+
+    /// Leaves the lead to others for `time`. It replaces any earlier step-down.
+    pub fn step_down(&mut self, time: Duration, now: Time) {
+        self.stepped_down_until = now + time;
+    }
+
+    /// The work has failed.
+    pub fn on_failure(&mut self, now: Time) {
+        (self.has_failed, self.started_at) = (true, None);
+        self.back_off(now);
+    }
+
+    /// Whether the work has failed, and has not been started again.
+    pub fn has_failed(&self) -> bool {
+        self.has_failed
+    }
+
+    /// Starts the next back-off.
+    pub fn back_off(&mut self, now: Time) {
+        let is_repeated = now.since(self.back_off_until) < FAILURE_MEMORY;
+        let doubled = 2 * self.back_off * u32::from(is_repeated);
+        self.back_off = doubled.clamp(FIRST_BACK_OFF, LONGEST_BACK_OFF);
+        self.back_off_until = now + self.back_off;
+    }
+
+    /// The availability at `now`.
+    pub fn availability(&self, now: Time) -> Availability {
+        if self.has_failed {
+            Availability::Failed
+        } else if self.is_unresponsive {
+            Availability::Unresponsive
+        } else if now < self.back_off_until {
+            Availability::BackingOff
+        } else if now < self.stepped_down_until || matches!(self.end(), Some((WorkEnd::GaveWay, _)))
+        {
+            Availability::SteppedDown
+        } else {
+            Availability::Ready
+        }
+    }
+
+    /// The program's interest in the lead at `now`.
+    pub fn interest(&self, now: Time) -> Interest {
+        match self.end() {
+            None if self.workers > 0 => Interest::Working,
+            None if !self.is_watched => Interest::Idle,
+            Some((WorkEnd::GaveWay, _)) => Interest::Idle,
+            Some((WorkEnd::Cancelled, at)) if now >= at + CANCEL_GRACE && !self.has_failed => {
+                Interest::Cancelled
+            }
+            _ => Interest::Watching,
+        }
+    }
+
+    /// When the availability or the interest may next change by itself.
+    pub fn deadline(&self, now: Time) -> Option<Time> {
+        let grace = self.end().map(|(_, at)| at + CANCEL_GRACE);
+        [self.stepped_down_until, self.back_off_until]
+            .into_iter()
+            .chain(grace)
+            .filter(|at| now < *at)
+            .min()
+    }
+
+    fn end(&self) -> Option<(WorkEnd, Time)> {
+        self.last_end.filter(|_| self.workers == 0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_back_off_doubles_up_to_a_bound_and_is_forgotten() {
+        let (mut work, mut now) = (WorkHistory::default(), Time(0));
+        let mut fail_after = |seconds| {
+            now = now + Duration::from_secs(seconds);
+            work.on_failure(now);
+            assert_eq!(
+                work.availability(now + LONGEST_BACK_OFF),
+                Availability::Failed
+            );
+            work.add_worker();
+            assert_eq!(work.availability(now), Availability::BackingOff);
+            let end = work.deadline(now).unwrap();
+            assert_eq!(work.availability(end), Availability::Ready);
+            end.since(now).as_secs()
+        };
+        let back_offs = [0, 11, 21, 41, 81, 161, 301, 901].map(&mut fail_after);
+        assert_eq!(back_offs, [10, 20, 40, 80, 160, 300, 300, 10]);
+    }
+
+    #[test]
+    fn a_step_down_replaces_the_one_before() {
+        let mut work = WorkHistory::default();
+        work.step_down(Duration::MAX, Time(5));
+        assert_eq!(work.availability(Time(1 << 50)), Availability::SteppedDown);
+        work.step_down(Duration::ZERO, Time(9));
+        assert_eq!(work.availability(Time(9)), Availability::Ready);
+    }
+
+    /// Restarts the process after so many seconds, and returns the remaining back-off.
+    fn restart(work: &mut WorkHistory, after: i64) -> u64 {
+        let wall_clock = |offset: i64| Duration::from_secs((1_800_000_000 + offset) as u64);
+        *work = WorkHistory::restore(
+            &work.record(wall_clock(0), Time(0)),
+            wall_clock(after),
+            Time(0),
+        );
+        work.add_worker();
+        work.deadline(Time(0))
+            .map_or(0, |at| at.since(Time(0)).as_secs())
+    }
+
+    #[test]
+    fn the_back_off_outlasts_restarts_whatever_the_wall_clock_does() {
+        let mut work = WorkHistory::default();
+        let remaining = [1, 1, 60, 1, -100, 1_000, 1, -1_800_000_000].map(|after| {
+            work.on_failure(Time(0));
+            restart(&mut work, after)
+        });
+        assert_eq!(remaining, [9, 19, 0, 79, 160, 0, 9, 0]);
+    }
+
+    #[test]
+    fn only_a_series_of_early_crashes_counts_as_a_failure() {
+        let mut work = WorkHistory::default();
+        work.add_worker();
+        let remaining = [5, 5, 60, 5, 5, 5, 5].map(|after| {
+            work.on_lead_granted(Time(0));
+            restart(&mut work, after)
+        });
+        assert_eq!(remaining, [0, 0, 0, 0, 0, 10, 20]);
+    }
+
+    #[test]
+    fn the_interest_follows_how_the_last_worker_ended() {
+        for (end, interest) in [
+            (WorkEnd::Finished, Interest::Watching),
+            (WorkEnd::Cancelled, Interest::Cancelled),
+            (WorkEnd::GaveWay, Interest::Idle),
+        ] {
+            let mut work = WorkHistory::default();
+            assert_eq!(work.interest(Time(0)), Interest::Idle);
+            (0..2).for_each(|_| work.add_worker());
+            for expected in [Interest::Working, interest] {
+                work.remove_worker(end, Time(0));
+                assert_eq!(work.interest(Time(0) + CANCEL_GRACE), expected);
+            }
+        }
+    }
+}
