@@ -51,6 +51,7 @@ impl Language {
         };
         let message = message
             .replace("`mqraft keygen`", keygen)
+            .replace("another --id", "another name")
             .replace("`try_lead`", try_lead);
         // A command of `mqraft` keeps its flags, and a quoted value stays as it was given.
         let (mut in_command, mut in_quotes) = (false, false);

@@ -324,6 +324,12 @@ impl ClusterFacts {
         findings
     }
 
+    /// Whether the leader's work has failed, which means that no other node could take it over.
+    pub fn has_work_failed_everywhere(&self) -> bool {
+        let leader = self.leader.as_deref().and_then(|name| self.node(name));
+        leader.is_some_and(|it| it.status.metric == replica::Metric::FAILED.value())
+    }
+
     /// The programs whose work has failed or hangs. Such a node leads only if no other can.
     fn failed_work(&self) -> Option<Finding> {
         let failed = self
@@ -336,11 +342,7 @@ impl ClusterFacts {
             1..=5 => failed.join(", "),
             count => format!("{count} nodes"),
         };
-        let headline = match self
-            .leader
-            .as_deref()
-            .is_some_and(|it| failed.contains(&it))
-        {
+        let headline = match self.has_work_failed_everywhere() {
             true => format!("no node is working, since the work has failed on {names}"),
             false => format!("the work has failed on {names}"),
         };

@@ -69,7 +69,8 @@ impl Status {
         )?;
         match verdict.level {
             ClusterLevel::Degraded | ClusterLevel::Down if self.check => Err(Failure::negative()),
-            _ => Ok(()),
+            // A program that reads the JSON finds the verdict there.
+            _ => Failure::unless(format != Format::Text || !facts.has_work_failed_everywhere()),
         }
     }
 }

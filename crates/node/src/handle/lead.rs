@@ -200,7 +200,7 @@ impl RaftNode {
         self.shared()
             .work()
             .history
-            .set_unresponsive(is_unresponsive);
+            .set_unresponsive(is_unresponsive, crate::clock::now());
         self.wake();
     }
 }

@@ -147,10 +147,11 @@ impl RaftNode {
     async fn next_leadership(&self) -> Result<Leadership> {
         let mut leases = self.shared().leases();
         loop {
-            let lease = leases.borrow_and_update().leading;
-            // Held first, looked at then: a hand-over that begins in between sees the holder.
+            let may_start = !self.shared().work().history.is_stopping();
+            let lease = leases.borrow_and_update().leading.filter(|_| may_start);
+            // Hold before checking, so that a hand-over that begins in between sees the holder.
             let holder = self.shared().hold();
-            if let Some(lease) = self.shared().current_lease() {
+            if let Some(lease) = self.shared().current_lease().filter(|_| may_start) {
                 return Ok(Leadership {
                     shared: Arc::clone(self.shared()),
                     epoch: lease.epoch,

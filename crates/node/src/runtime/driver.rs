@@ -311,6 +311,8 @@ impl Driver {
         {
             return;
         }
+        self.shared.work().history.on_stopping();
+        self.follow_work();
         self.state.stopping = true;
         if self.replica.heeds_system_state() && crate::runtime::system_state::is_stopping() {
             self.state.inputs.push(Input::SystemStopping);
@@ -346,8 +348,8 @@ impl Driver {
             Availability::SteppedDown => {
                 log.info("stepped down: for a while this node leads only if no other can");
             }
-            Availability::BackingOff if self.replica.availability() == Availability::Ready => {
-                log.warn("the work has failed or crashed lately: for a while this node leads only if no other can");
+            Availability::BackingOff if matches!(self.replica.availability(), Availability::Ready | Availability::Unresponsive) => {
+                log.warn("the work has failed, hung or crashed lately: for a while this node leads only if no other can");
             }
             Availability::BackingOff => log.info("backing off: for a while this node leads only if no other can"),
             Availability::Unresponsive => log.info("the program's event loop hangs: this node leads only if no other can"),

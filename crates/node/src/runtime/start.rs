@@ -607,7 +607,7 @@ impl NodeBuilder {
         let is_told = self.expect_voters.is_some() || !names.voters.is_empty();
         match self.expect_voters {
             _ if self.auto && is_told => Err(Error::Voters(
-                "a node that founds or joins by itself is told no voters, and no number of them"
+                "a node that founds or joins by itself is told no voters, and no number of them: leave them out"
                     .to_owned(),
             )),
             None if self.only_joins => Ok(Plan::Join),

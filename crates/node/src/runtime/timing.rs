@@ -159,7 +159,7 @@ mod tests {
         let mqtt = Mqtt::new("mqtt://127.0.0.1").unwrap();
         let node = || RaftNode::initialize(mqtt.clone(), "a").failover(Duration::from_millis(500));
         let refusal = Timing::of(&node()).err().unwrap().to_string();
-        assert!(refusal.ends_with("or 500ms with --direct"), "{refusal}");
+        assert!(refusal.ends_with("or 500ms with `direct`"), "{refusal}");
         assert!(Timing::of(&node().direct("off")).is_err());
         let timing = Timing::of(&node().direct("127.0.0.1:0")).unwrap();
         assert_eq!(timing.raft.election_timeout, Duration::from_millis(87));

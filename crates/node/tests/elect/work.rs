@@ -59,6 +59,39 @@ async fn the_best_node_leads_only_while_it_has_work() {
 }
 
 #[tokio::test]
+async fn a_node_that_shuts_down_does_not_get_the_lead_back() {
+    let cluster = cluster(&NAMES[..2]).await;
+    let (idle, worker) = (cluster.node("gw-1"), cluster.node("gw-2"));
+    idle.step_down(10 * SOON).await.unwrap();
+    work_for_ever(&worker);
+    led_by(&cluster, "gw-2").await;
+    let before = worker.status().term;
+    worker.shutdown().await.unwrap();
+    let elections = idle.status().term - before;
+    assert!(elections < 10, "{elections}");
+    led_by(&cluster, "gw-1").await;
+}
+
+#[tokio::test]
+async fn no_work_starts_while_all_nodes_shut_down() {
+    let cluster = cluster(&NAMES[..2]).await;
+    cluster.leader().await.put("door", "open").await.unwrap();
+    let (starts, mut start) = unbounded_channel();
+    for node in cluster.nodes() {
+        let starts = starts.clone();
+        tokio::spawn(node.try_lead(async move |_| {
+            starts.send(()).unwrap();
+            pending::<io::Result<()>>().await
+        }));
+    }
+    within(SOON, start.recv()).await;
+    let (a, b) = (cluster.node("gw-1"), cluster.node("gw-2"));
+    tokio::try_join!(a.shutdown(), b.shutdown()).unwrap();
+    // One hand-over may be quicker than the second node's shutdown.
+    assert!(start.len() <= 1, "{}", start.len());
+}
+
+#[tokio::test]
 async fn cancelled_work_that_keeps_another_node_waiting_is_reported() {
     let cluster = cluster(&NAMES[..2]).await;
     let best = cluster.node("gw-1");

@@ -76,6 +76,8 @@ pub enum Interest {
     Working,
     /// The program has cancelled its work, but has not given way.
     Cancelled,
+    /// Nothing: the node is shutting down, and would hand the lead straight back.
+    Stopping,
 }
 
 impl Interest {
@@ -87,6 +89,7 @@ impl Interest {
             Interest::Watching => "watching",
             Interest::Working => "working",
             Interest::Cancelled => "cancelled",
+            Interest::Stopping => "stopping",
         }
     }
 
@@ -96,6 +99,7 @@ impl Interest {
             Interest::Watching,
             Interest::Working,
             Interest::Cancelled,
+            Interest::Stopping,
         ];
         known
             .into_iter()

@@ -443,6 +443,8 @@ impl Replica {
         self.follow_pace();
         self.check_leaving();
         self.follow_agreed();
+        // The agreed list may have added presence events.
+        self.look_for_workers();
         for event in self.presence.take_events() {
             self.note_stopped_voter(&event);
             if let (Some(pair), PresenceEvent::Departed(node)) = (&mut self.pair, &event) {

@@ -9,7 +9,7 @@
 
 use raft::Time;
 
-use crate::name::Metric;
+use crate::name::{Metric, Name};
 use crate::presence::{ActiveNode, Interest, OBSERVER};
 use crate::replica::Replica;
 use crate::replica::status::WITNESS;
@@ -40,6 +40,8 @@ pub(crate) struct Preference {
     interest: Interest,
     /// Whether idle nodes rank behind those with work.
     pub(super) prefers_workers: bool,
+    /// Another node that can work, as of the last search.
+    worker: Option<Name>,
     is_outdated: bool,
     /// When the availability or `prefers_workers` last changed.
     pub(super) since: Time,
@@ -52,6 +54,7 @@ impl Preference {
             availability: Availability::Ready,
             interest: Interest::Unknown,
             prefers_workers: false,
+            worker: None,
             is_outdated: false,
             since: Time(0),
         }
@@ -129,16 +132,9 @@ impl Replica {
         if !std::mem::take(&mut self.preference.is_outdated) && !self.has_news_of_nodes() {
             return;
         }
-        // An older node would keep handing the lead to an idle one.
-        let is_older = |node: &ActiveNode| {
-            self.presence.interest(&node.name) == Interest::Unknown
-                && node.role != WITNESS
-                && self.is_voter(node.key)
-                && self.presence.has_spoken(node.key)
-        };
-        let prefers_workers = (can_work(self.metric, self.interest())
-            || self.waiting_worker().is_some())
-            && !self.presence.active().any(is_older);
+        self.preference.worker = self.find_worker();
+        let has_worker = can_work(self.metric, self.interest()) || self.preference.worker.is_some();
+        let prefers_workers = has_worker && !self.has_older_voter();
         if std::mem::replace(&mut self.preference.prefers_workers, prefers_workers)
             != prefers_workers
         {
@@ -147,10 +143,46 @@ impl Replica {
         }
     }
 
-    fn waiting_worker(&self) -> Option<&ActiveNode> {
-        self.presence
-            .active()
+    /// Whether a voter does not know of interests. It would keep handing the lead to an idle node.
+    fn has_older_voter(&self) -> bool {
+        let voters = self
+            .raft
+            .iter()
+            .flat_map(|raft| raft.configuration().voters.values());
+        self.interest() == Interest::Unknown
+            || voters
+                .filter_map(|name| self.presence.get(name.as_str()))
+                .any(|node| {
+                    self.presence.interest(&node.name) == Interest::Unknown
+                        && node.role != WITNESS
+                        && self.is_voter(node.key)
+                        && self.presence.has_spoken(node.key)
+                })
+    }
+
+    /// Searches the nodes that have changed, and all others only if the last worker is gone.
+    fn find_worker(&self) -> Option<Name> {
+        let last = self.preference.worker.iter();
+        let changed = self
+            .presence
+            .pending_events()
+            .iter()
+            .map(|event| &event.node().name);
+        let likely = last
+            .clone()
+            .chain(changed)
+            .filter_map(|name| self.presence.get(name.as_str()));
+        likely
+            .chain(last.flat_map(|_| self.presence.active()))
             .find(|node| can_work(node.metric, self.presence.interest(&node.name)))
+            .map(|node| node.name.clone())
+    }
+
+    /// Whether another node has announced that it is shutting down.
+    pub(super) fn is_shutting_down(&self, name: &str) -> bool {
+        self.presence
+            .get(name)
+            .is_some_and(|node| self.presence.interest(&node.name) == Interest::Stopping)
     }
 
     /// The trouble of a leader that keeps another node from working.
@@ -159,7 +191,7 @@ impl Replica {
             return None;
         }
         Some(Trouble::WorkCancelled {
-            waiting: self.waiting_worker()?.name.clone(),
+            waiting: self.preference.worker.clone()?,
         })
     }
 }

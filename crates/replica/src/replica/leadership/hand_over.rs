@@ -243,13 +243,13 @@ impl Replica {
         });
         let mut nodes: Vec<(Metric, &str, NodeKey)> = members
             .filter_map(|key| Some((self.metric_of(key)?, configuration.name(key)?, key)))
+            .filter(|(_, name, _)| !self.is_shutting_down(name))
             .collect();
         if self.grows() {
             let needs_any = nodes
                 .iter()
                 .all(|(metric, ..)| *metric >= Metric::STEPPED_DOWN);
-            let outsiders = self.best_outsiders(configuration).into_iter();
-            nodes.extend(outsiders.filter(|(metric, ..)| needs_any || metric.is_set()));
+            nodes.extend(self.best_outsiders(configuration, needs_any));
         }
         nodes.sort_unstable();
         nodes
@@ -258,7 +258,12 @@ impl Replica {
             .collect()
     }
 
-    fn best_outsiders(&self, configuration: &Configuration) -> Vec<(Metric, &str, NodeKey)> {
+    /// Nodes without a metric count only if any node would do.
+    fn best_outsiders(
+        &self,
+        configuration: &Configuration,
+        needs_any: bool,
+    ) -> Vec<(Metric, &str, NodeKey)> {
         let own = (
             self.own_rank(),
             self.endpoint.name.as_str(),
@@ -267,9 +272,10 @@ impl Replica {
         let others = self.presence.active();
         let mut nodes: Vec<_> = others
             .filter(|node| node.role != OBSERVER && node.role != WITNESS)
+            .filter(|node| needs_any || node.metric.is_set())
             .map(|node| (self.rank_of(node), node.name.as_str(), node.key))
             .chain((!self.witness).then_some(own))
-            .filter(|(_, _, key)| !configuration.is_member(*key))
+            .filter(|(rank, _, key)| (needs_any || rank.is_set()) && !configuration.is_member(*key))
             .collect();
         if nodes.len() > MAX_OUTSIDERS {
             nodes.select_nth_unstable(MAX_OUTSIDERS);

@@ -41,6 +41,7 @@ pub struct WorkHistory {
     workers: usize,
     last_end: Option<(WorkEnd, Time)>,
     is_watched: bool,
+    is_stopping: bool,
     is_unresponsive: bool,
     stepped_down_until: Time,
     has_failed: bool,
@@ -132,8 +133,21 @@ impl WorkHistory {
         self.started_at.is_some()
     }
 
-    /// The event loop of a program in another language hangs, or runs again.
-    pub fn set_unresponsive(&mut self, is_unresponsive: bool) {
+    /// The node begins to shut down.
+    pub fn on_stopping(&mut self) {
+        self.is_stopping = true;
+    }
+
+    /// Whether the node is shutting down. It may still lead to pass its vote on, but starts no work.
+    pub fn is_stopping(&self) -> bool {
+        self.is_stopping
+    }
+
+    /// The event loop of a program in another language hangs, or runs again. If it has run work, a back-off follows.
+    pub fn set_unresponsive(&mut self, is_unresponsive: bool, now: Time) {
+        if self.is_unresponsive && !is_unresponsive && self.started_at.take().is_some() {
+            self.back_off(now);
+        }
         self.is_unresponsive = is_unresponsive;
     }
 
@@ -180,6 +194,7 @@ impl WorkHistory {
     /// The program's interest in the lead at `now`.
     pub fn interest(&self, now: Time) -> Interest {
         match self.end() {
+            _ if self.is_stopping => Interest::Stopping,
             None if self.workers > 0 => Interest::Working,
             None if !self.is_watched => Interest::Idle,
             Some((WorkEnd::GaveWay, _)) => Interest::Idle,
@@ -208,6 +223,18 @@ impl WorkHistory {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_hang_costs_a_back_off_only_after_work_has_run() {
+        let mut work = WorkHistory::default();
+        work.add_worker();
+        for expected in [Availability::Ready, Availability::BackingOff] {
+            work.set_unresponsive(true, Time(0));
+            work.set_unresponsive(false, Time(0));
+            assert_eq!(work.availability(Time(0)), expected);
+            work.on_lead_granted(Time(0));
+        }
+    }
 
     #[test]
     fn the_back_off_doubles_up_to_a_bound_and_is_forgotten() {
