@@ -231,6 +231,8 @@ pub enum Event {
         level: &'static str,
         /// The line for stderr if the program has no logger. `None` for `info` records and rate-limited ones.
         warning: Option<String>,
+        /// Whether the line reports the error that `Ended` is about to bring.
+        last: bool,
     },
     /// The program hung, and the node gave up the lead; or it runs again.
     Stalled { stalled: bool },

@@ -19,6 +19,11 @@ pub struct Failure {
     pub oldest: Option<u64>,
     /// For `NOT_FORMED`: the voters that are missing.
     pub missing: Vec<String>,
+    /// For `DATA_DIR`: whether another process uses the directory.
+    pub locked: bool,
+    /// For `TIMED_OUT`: how long the call waited.
+    #[serde(skip)]
+    waited: Option<std::time::Duration>,
     /// The end of the message. Names of options and functions stand in braces, as JavaScript spells them.
     #[serde(skip)]
     names: String,
@@ -34,6 +39,8 @@ impl Failure {
             message: message.into(),
             oldest: None,
             missing: Vec::new(),
+            locked: false,
+            waited: None,
             names: String::new(),
         }
     }
@@ -120,7 +127,9 @@ impl Failure {
                 (missing.into_iter().collect(), client.broker_fault())
             }
         };
-        let waited = self.message.split(':').next().unwrap_or_default();
+        let waited = self.waited.map_or("no answer in time".to_owned(), |it| {
+            format!("no answer in {it:?}")
+        });
         if !missing.is_empty() {
             let cause = cause.map(|cause| format!("; {cause}")).unwrap_or_default();
             let names = missing.join(", ");
@@ -178,10 +187,12 @@ impl From<Error> for Failure {
             Error::NotFormed { missing, .. } => failure.missing = missing,
             // The library's remedy is a command of `mqraft`.
             Error::TimedOut(waited) => {
+                failure.waited = Some(waited);
                 failure.message = format!(
                     "no answer in {waited:?}: is there a leader, and are cluster, prefix and cluster key the right ones?"
                 );
             }
+            Error::Open(raft_over_mqtt::error::OpenError::Locked { .. }) => failure.locked = true,
             _ => {}
         }
         failure

@@ -61,6 +61,7 @@ node.rs       set_metric          setMetric
 node.rs       set_keys            - a restart takes a new key from its file; the other nodes go on meanwhile
 node.rs       leader_metric       leaderMetric
 node.rs       presence_manager    nodes
+node.rs       set_config_problem  - as `set_config_trouble`
 node.rs       set_config_trouble  - for `mqraft`, whose node has a configuration file
 node.rs       status              status
 node.rs       watch_status        change

@@ -54,6 +54,8 @@ impl From<Exit> for ExitCode {
 pub(crate) struct Failure {
     pub(crate) exit: Exit,
     pub(crate) message: String,
+    /// The key of a service's section that is at fault.
+    pub(crate) key: Option<&'static str>,
     /// The part of the message that lists possible causes.
     guesses: Option<&'static str>,
 }
@@ -64,6 +66,7 @@ impl Failure {
         Failure {
             exit,
             message,
+            key: None,
             guesses: None,
         }
     }
@@ -78,6 +81,14 @@ impl Failure {
 
     pub(crate) fn usage(message: impl Into<String>) -> Failure {
         Failure::new(Exit::Usage, message)
+    }
+
+    /// A problem with one key of a service's section.
+    pub(crate) fn of_key(key: &'static str, why: impl std::fmt::Display) -> Failure {
+        Failure {
+            key: Some(key),
+            ..Failure::usage(format!("`{key}`: {why}"))
+        }
     }
 
     /// Names the cause of a missing answer, in the place of the usual list of guesses.

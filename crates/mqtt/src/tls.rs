@@ -266,14 +266,13 @@ fn certificate_fault(error: &CertificateError, host: &str) -> TlsFault {
         }
         // A CA of the same name but another key.
         CertificateError::BadSignature => TlsFault::UnknownIssuer,
-        CertificateError::Other(other) => match other.to_string() {
-            detail if detail.contains("UnsupportedCertVersion") => {
-                let host = host.to_owned();
-                TlsFault::NoAlternativeName { host }
-            }
-            detail if detail.contains("CaUsedAsEndEntity") => TlsFault::OwnAuthority,
-            detail => TlsFault::BadCertificate {
-                detail: in_words(&detail),
+        CertificateError::Other(other) => match other.0.downcast_ref() {
+            Some(webpki::Error::UnsupportedCertVersion) => TlsFault::NoAlternativeName {
+                host: host.to_owned(),
+            },
+            Some(webpki::Error::CaUsedAsEndEntity) => TlsFault::OwnAuthority,
+            _ => TlsFault::BadCertificate {
+                detail: in_words(&other.to_string()),
             },
         },
         other => TlsFault::BadCertificate {

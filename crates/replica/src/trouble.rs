@@ -299,7 +299,9 @@ pub enum Trouble {
     /// The disk finishes no write.
     HungDisk,
     /// The disk still takes what the log needs, and may soon not.
-    Disk(String),
+    Disk(Problem),
+    /// The configuration file has a mistake.
+    Config(Problem),
     /// The node has no session with a broker, and works through another one or over direct paths.
     NoBroker {
         /// The broker's URL.
@@ -678,10 +680,7 @@ impl Trouble {
                 "the disk with the data directory has not finished a write for 10 s: this node confirms nothing meanwhile, so its vote is missing",
                 "Check the disk or card, and the kernel's log (dmesg)",
             ),
-            Trouble::Disk(text) => {
-                let (summary, remedy) = text.split_once(": ").unwrap_or((text, ""));
-                Problem::new(summary, remedy)
-            }
+            Trouble::Disk(problem) | Trouble::Config(problem) => problem.clone(),
             Trouble::NoBroker {
                 url,
                 cause,

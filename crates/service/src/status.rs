@@ -6,6 +6,7 @@ use std::fmt;
 use serde::Serialize;
 
 use super::drill::DrillStatus;
+use super::fault::ServiceProblem;
 use super::files::{FilesBehind, FilesSetAside};
 use super::placement::rank;
 use super::record::{CandidateRecord, DEFAULT_PRIORITY, Fitness, Health, MoveReason};
@@ -21,6 +22,9 @@ pub struct ServiceStatus {
     pub state: ServiceState,
     /// Descriptions of its problems, most serious first. Each is a clause that follows the service's name.
     pub problems: Vec<String>,
+    /// The values from which `problems` was derived.
+    #[serde(skip)]
+    pub(crate) typed_problems: Vec<ServiceProblem>,
     /// How many machines, including the active one, can fail without stopping the service. This is
     /// judged from their reports, without trying a failover.
     pub survives: usize,
@@ -173,7 +177,7 @@ impl ServiceKeys {
                 let twins = views
                     .iter()
                     .filter_map(|(name, other)| view.twin(name, other));
-                status.problems.extend(twins);
+                status.add_problems(twins);
             }
             status
         };
@@ -191,6 +195,7 @@ impl ServiceView {
         let mut status = ServiceStatus {
             name: name.to_owned(),
             problems: Vec::new(),
+            typed_problems: Vec::new(),
             survives: 0,
             is_job: holder.is_some_and(|holder| holder.record.is_job),
             is_paused: self.is_paused,

@@ -5,8 +5,9 @@
 
 use std::collections::BTreeSet;
 
+use crate::fault::ServiceProblem;
 use crate::record::CandidateRecord;
-use crate::status::{ServiceState, ServiceStatus, Standby, StandbyState};
+use crate::status::{ServiceState, ServiceStatus, StandbyState};
 use crate::view::ServiceView;
 
 impl ServiceStatus {
@@ -19,53 +20,53 @@ impl ServiceStatus {
 impl ServiceView {
     /// Fills in the verdict, from the other fields of the status.
     pub(super) fn judge(&self, status: &mut ServiceStatus) {
-        status
-            .problems
-            .extend(status.fault().or_else(|| self.unsettled(status)));
-        status.problems.extend(self.pause_in_words());
+        status.add_problems(
+            status
+                .state
+                .is_fault()
+                .then_some(ServiceProblem::Fault)
+                .or_else(|| self.unsettled(status)),
+        );
+        status.add_problems(self.pause());
         if let Some(why) = status
             .files_fault
             .as_ref()
             .filter(|_| !status.state.is_fault())
         {
-            status
-                .problems
-                .push(format!("has files that are no longer copied: {why}"));
+            status.add_problems([ServiceProblem::FilesNotCopied { cause: why.clone() }]);
         }
         for CandidateRecord {
             machine, troubles, ..
         } in self.candidates.values()
         {
-            status.problems.extend(
-                troubles
-                    .iter()
-                    .map(|why| format!("has trouble on {machine}: {why}")),
+            status.add_problems(
+                troubles.iter().map(|why| {
+                    ServiceProblem::other(format!("has trouble on {machine}"), Some(why))
+                }),
             );
         }
         let Some(holder) = self.queue.first().filter(|_| status.state.works()) else {
             return;
         };
         let holder = &holder.record;
-        status.problems.extend(self.differences(holder));
+        status.add_problems(self.differences(holder));
         if let Some(text) = holder.empty_directory() {
             match status.standbys.is_empty() {
                 true => status.files_warnings.push(text),
-                false => status
-                    .problems
-                    .push(format!("has no files to take along: {text}")),
+                false => status.add_problems([ServiceProblem::other(
+                    "has no files to take along",
+                    Some(&text),
+                )]),
             }
         }
         let ready = status
             .standbys
             .iter()
             .filter(|it| it.state == StandbyState::Ready);
-        let mut ready: BTreeSet<&String> = ready.map(|it| &it.machine).collect();
+        let mut ready: BTreeSet<String> = ready.map(|it| it.machine.clone()).collect();
         // A service that only ever had one machine is as its operator made it.
         if ready.is_empty() && !status.standbys.is_empty() {
-            let causes: Vec<String> = status.standbys.iter().map(Standby::in_words).collect();
-            status
-                .problems
-                .push(format!("has no ready standby: {}", causes.join(", ")));
+            status.add_problems([ServiceProblem::NoReadyStandby]);
         }
         ready.remove(&holder.machine);
         // A machine that waits for its failback stands first, and the service is about to be tried there.
@@ -79,30 +80,29 @@ impl ServiceView {
             0
         };
         if let Some(why) = &holder.obstacle {
-            status.problems.push(format!(
-                "might not start again on {}: {why}",
-                holder.machine
-            ));
+            status.add_problems([ServiceProblem::other(
+                format!("might not start again on {}", holder.machine),
+                Some(why),
+            )]);
         }
     }
 
     /// The problem of a service that is paused: nothing would mend a failure.
-    fn pause_in_words(&self) -> Option<String> {
+    fn pause(&self) -> Option<ServiceProblem> {
         let holder = self.queue.first().filter(|_| self.is_paused)?;
         let machine = &holder.record.machine;
-        Some(match holder.record.maintenance {
+        let consequence = match holder.record.maintenance {
             Some(record) if record.is_idle => {
-                format!("is paused: its program has ended on {machine}")
+                format!("its program has ended on {machine}")
             }
-            Some(_) => "is paused: a failure neither restarts nor moves it".to_owned(),
-            None => format!(
-                "is paused: {machine} has an earlier mqraft, and supervises it all the same"
-            ),
-        })
+            Some(_) => "a failure neither restarts nor moves it".to_owned(),
+            None => format!("{machine} has an earlier mqraft, and supervises it all the same"),
+        };
+        Some(ServiceProblem::Paused { consequence })
     }
 
     /// The problem of a program that has no fault, and has yet to show that it works.
-    fn unsettled(&self, status: &ServiceStatus) -> Option<String> {
+    fn unsettled(&self, status: &ServiceStatus) -> Option<ServiceProblem> {
         let CandidateRecord {
             machine,
             why,
@@ -110,33 +110,48 @@ impl ServiceView {
             ..
         } = &self.queue.first()?.record;
         if let (ServiceState::Starting, Some(why)) = (status.state, obstacle) {
-            return Some(format!("is starting on {machine}: {why}"));
+            return Some(ServiceProblem::other(
+                format!("is starting on {machine}"),
+                Some(why),
+            ));
         }
         match (status.state, why) {
             (ServiceState::Stopped, _) => None,
-            (state @ (ServiceState::Starting | ServiceState::Stopping), _) => {
-                Some(format!("is {state} on {machine}"))
-            }
-            (_, Some(why)) => Some(format!(
-                "has only just recovered from a failure on {machine}: {why}"
+            (state @ (ServiceState::Starting | ServiceState::Stopping), _) => Some(
+                ServiceProblem::other(format!("is {state} on {machine}"), None),
+            ),
+            (_, Some(why)) => Some(ServiceProblem::other(
+                format!("has only just recovered from a failure on {machine}"),
+                Some(why),
             )),
             (_, None) => None,
         }
     }
 
-    fn differences(&self, holder: &CandidateRecord) -> impl Iterator<Item = String> {
+    fn differences(&self, holder: &CandidateRecord) -> impl Iterator<Item = ServiceProblem> {
         self.candidates.values().filter_map(|other| {
-            let keys = holder.definition.as_ref()?.differences(other.definition.as_ref()?);
-            (!keys.is_empty()).then(|| format!(
-                "differs between {} and {} in `{}`: make them the same, or name the key in `may-differ`",
-                holder.machine, other.machine, keys.join("`, `")
-            ))
+            let keys = holder
+                .definition
+                .as_ref()?
+                .differences(other.definition.as_ref()?);
+            (!keys.is_empty()).then(|| {
+                let clause = format!(
+                    "differs between {} and {} in `{}`",
+                    holder.machine,
+                    other.machine,
+                    keys.join("`, `")
+                );
+                ServiceProblem::other(
+                    clause,
+                    Some("make them the same, or name the key in `may-differ`"),
+                )
+            })
         })
     }
 
     /// The problem of a service that may have been renamed to `name`: a machine that no longer offers this one holds
     /// `other`, which has the same program.
-    pub(super) fn twin(&self, name: &str, other: &ServiceView) -> Option<String> {
+    pub(super) fn twin(&self, name: &str, other: &ServiceView) -> Option<ServiceProblem> {
         let (ours, theirs) = (&self.queue.first()?.record, &other.queue.first()?.record);
         let machine = &theirs.machine;
         let is_twin = self.machines.contains_key(machine)
@@ -146,6 +161,11 @@ impl ServiceView {
                 .definition
                 .as_ref()?
                 .has_same_program(theirs.definition.as_ref()?);
-        is_twin.then(|| format!("may run twice, since {machine} has replaced it with {name:?}: give it one name on all machines"))
+        is_twin.then(|| {
+            ServiceProblem::other(
+                format!("may run twice, since {machine} has replaced it with {name:?}"),
+                Some("give it one name on all machines"),
+            )
+        })
     }
 }

@@ -945,6 +945,7 @@ fn client_input(input: Input) -> ClientInput {
         | Input::PairNotesSaved(_)
         | Input::Fenced(_)
         | Input::Disk(_)
+        | Input::ConfigProblem(_)
         | Input::SetMetric(_)
         | Input::SetAvailability(_)
         | Input::SetInterest(_)

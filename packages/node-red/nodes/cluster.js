@@ -56,8 +56,8 @@ function member(RED, node, config) {
   let stopped;
   /** What its attempts to start have logged. */
   const logged = new Set();
-  raft.on('log', (line, level) => {
-    if (line.startsWith('stopped: ')) return;
+  raft.on('log', (line, level, { last } = {}) => {
+    if (last) return;
     if (!raft.status()?.connected) {
       if (stopped && (level === 'info' || logged.has(gist(line)))) return;
       logged.add(gist(line));

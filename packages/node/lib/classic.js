@@ -207,7 +207,7 @@ class ClassicNode extends RaftNode {
   }
 
   #tryAgain(error) {
-    const isInUse = error.code === 'DATA_DIR' && error.message.includes('in use by another process');
+    const isInUse = error.locked === true;
     const movesOn = error.code === 'DATA_DIR' && !isInUse && this.#dataDir !== undefined && !this.#usesState;
     if (movesOn) this.#unusable.add(this.#dataDir);
     clearTimeout(this.#again);
@@ -221,8 +221,8 @@ class ClassicNode extends RaftNode {
   }
 
   /** `_fail` reports a node that cannot run, once. Each further attempt would repeat the same warnings. */
-  _log({ line, level, warning }) {
-    const isReported = this.#reported !== undefined || line.startsWith('stopped: ');
+  _log({ line, level, warning, last }) {
+    const isReported = this.#reported !== undefined || last;
     super._log({ line, level, warning: isReported ? undefined : warning });
   }
 

@@ -1,10 +1,11 @@
 /** What went wrong; `code` says what one can do about it. */
 class RaftError extends Error {
-  constructor({ code, message, oldest, missing }) {
+  constructor({ code, message, oldest, missing, locked }) {
     super(message);
     this.code = code;
     if (oldest != null) this.oldest = oldest;
     if (missing?.length) this.missing = missing;
+    if (locked) this.locked = true;
   }
 
   get name() {

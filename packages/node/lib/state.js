@@ -225,9 +225,9 @@ class State extends EventEmitter {
   }
 
   /** Emits a log line. A warning that no logger takes goes to the console, which pm2 and worker threads redirect. */
-  _log({ line, level, warning }) {
+  _log({ line, level, warning, last }) {
     if (warning && this._printsWarnings && !this._hasLogger()) console.error('node-raft-over-mqtt: %s', warning);
-    tell(() => this.emit('log', line, level));
+    tell(() => this.emit('log', line, level, ...(last ? [{ last }] : [])));
   }
 
   async publish(topic, payload, options) {

@@ -198,9 +198,10 @@ async fn list(context: &Context, connection: ConnectionArgs) -> Result<(), Failu
         let problems = all
             .iter()
             .flat_map(|it| it.explained_problems(service_table::now_ms()));
-        problems.fold(service_table::table(&all, &drained), |page, line| {
-            page + "\n" + &printable(&line.to_string())
-        })
+        problems.fold(
+            service_table::table(&all, &drained, &Default::default()),
+            |page, line| page + "\n" + &printable(&line.to_string()),
+        )
     };
     output::answer(
         context.format,

@@ -177,19 +177,11 @@ impl AddArgs {
                 ),
             ));
         }
-        let define = |new: Layer| {
-            new.services
-                .iter()
-                .try_for_each(|it| Definition::of(it, Path::new("/"), &node).map(drop))
-        };
-        // The section has no line in the file yet.
-        let without_line = |why: String| {
-            why.split_once(": ")
-                .map_or(why.clone(), |(_, rest)| rest.to_owned())
-        };
-        Layer::from_toml(section)
-            .and_then(define)
-            .map_err(|why| Failure::usage(without_line(why)))
+        for new in Layer::from_toml(section).map_err(Failure::usage)?.services {
+            Definition::of(&new, Path::new("/"), &node)
+                .map_err(|it| Failure::usage(it.without_line()))?;
+        }
+        Ok(())
     }
 
     fn for_other_machines(&self) -> String {

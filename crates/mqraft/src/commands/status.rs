@@ -83,12 +83,7 @@ fn services_part(
 ) -> String {
     match services.map(|services| (services.list(), services.drained())) {
         Some((listed, _)) if listed.is_empty() => String::new(),
-        Some((listed, drained)) => {
-            let table = service_table::table(&listed, &drained) + "\n\n";
-            other_key.iter().fold(table, |table, it| {
-                table.replace(&format!(" {it} (offline)"), &format!(" {it} (other key)"))
-            })
-        }
+        Some((listed, drained)) => service_table::table(&listed, &drained, other_key) + "\n\n",
         None if is_formed => "services: unknown without a leader and a majority\n\n".to_owned(),
         None => String::new(),
     }

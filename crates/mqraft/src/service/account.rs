@@ -45,17 +45,16 @@ impl AccountArgs {
             .node_user
             .filter(|_| self.user.is_none() && !is_outside);
         let name = self.user.clone().or(of_node.map(|uid| uid.to_string()));
-        let wrong = |key: &str, why: String| Failure::usage(format!("`{key}`: {why}"));
         let user = name
             .as_deref()
             .map(User::find)
             .transpose()
-            .map_err(|why| wrong("user", why))?;
+            .map_err(|why| Failure::of_key("user", why))?;
         if let Some(user) = user
             .as_ref()
             .filter(|it| it.uid != geteuid() && !geteuid().is_root())
         {
-            return Err(wrong(
+            return Err(Failure::of_key(
                 "user",
                 format!("only root may become {}: {AS_ROOT}", user.name),
             ));
@@ -138,7 +137,7 @@ impl Entry {
                 .env("USER", &user.name)
                 .env("LOGNAME", &user.name);
             if let Err(error) = self.assume(user, resources) {
-                return Failure::usage(format!("`user`: cannot become {}: {error}", user.name));
+                return Failure::of_key("user", format!("cannot become {}: {error}", user.name));
             }
         }
         if self.is_other {

@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::args::RunArgs;
 use super::args::account::AccountArgs;
+use super::config::Remark;
 use super::parent::Parent;
 use super::readiness::INTERVAL;
 use super::secrets;
@@ -119,18 +120,16 @@ impl Resolver {
         match &self.account.directory {
             Some(dir) if !self.is_in_sync_dir => {
                 std::env::set_current_dir(dir).map_err(|error| {
-                    Failure::usage(format!(
-                        "`directory`: cannot enter {}: {error}",
-                        dir.display()
-                    ))
+                    Failure::of_key(
+                        "directory",
+                        format!("cannot enter {}: {error}", dir.display()),
+                    )
                 })?
             }
             _ => try_enter(directory.as_deref()),
         }
         let fault = self.last_read().fault.clone();
-        fault.map_or(Ok(()), |why| {
-            Err(Failure::usage(format!("`env-file`: {why}")))
-        })
+        fault.map_or(Ok(()), |why| Err(Failure::of_key("env-file", why)))
     }
 
     /// Whether the user now has other ids, groups or another home. Only a new process can take those. May block.
@@ -140,11 +139,11 @@ impl Resolver {
     }
 
     /// The doubts about the `env-file`, as of its last read.
-    pub(super) fn warnings(&self) -> Vec<String> {
+    pub(super) fn warnings(&self) -> Vec<Remark> {
         let last = self.last_read();
         last.warnings
             .iter()
-            .map(|why| format!("`env-file`: {why}"))
+            .map(|why| Failure::of_key("env-file", why).into())
             .collect()
     }
 

@@ -8,12 +8,21 @@ pub(crate) use service::ago;
 
 use crate::output::{self, printable};
 
-/// A row for each service, and below it why it last moved and what is wrong with its standbys.
-pub(crate) fn table(services: &[ServiceStatus], drained: &BTreeSet<String>) -> String {
+/// A row for each service, and below it why it last moved and what is wrong with its standbys. `other_key` names the
+/// machines that are online with another cluster key.
+pub(crate) fn table(
+    services: &[ServiceStatus],
+    drained: &BTreeSet<String>,
+    other_key: &BTreeSet<String>,
+) -> String {
     let now_ms = now_ms();
     let head = ["service", "state", "machine", "since", "standbys"];
     let mut rows = vec![head.map(str::to_owned).to_vec()];
-    rows.extend(services.iter().map(|service| row(service, now_ms)));
+    rows.extend(
+        services
+            .iter()
+            .map(|service| row(service, other_key, now_ms)),
+    );
     let table = output::table(&rows);
     let mut rows = table.lines().map(str::to_owned);
     let mut lines: Vec<String> = rows.next().into_iter().collect();
@@ -29,9 +38,12 @@ pub(crate) fn table(services: &[ServiceStatus], drained: &BTreeSet<String>) -> S
     lines.join("\n")
 }
 
-fn row(service: &ServiceStatus, now_ms: u64) -> Vec<String> {
+fn row(service: &ServiceStatus, other_key: &BTreeSet<String>, now_ms: u64) -> Vec<String> {
     let standby = |standby: &Standby| match standby.state {
         StandbyState::Ready => standby.machine.clone(),
+        StandbyState::Offline if other_key.contains(&standby.machine) => {
+            format!("{} (other key)", standby.machine)
+        }
         state => format!("{} ({state})", standby.machine),
     };
     let standbys: Vec<String> = service.standbys.iter().map(standby).collect();

@@ -232,8 +232,15 @@ impl RaftNode {
     /// Reports a mistake in the configuration file in the node's status, or with `None` its end. For `mqraft`; not part
     /// of the stable interface.
     #[doc(hidden)]
+    pub async fn set_config_problem(&self, problem: Option<replica::Problem>) -> Result<()> {
+        self.send(Command::SetConfigProblem(problem)).await
+    }
+
+    /// The same, for a problem without a separate remedy.
+    #[doc(hidden)]
     pub async fn set_config_trouble(&self, why: Option<String>) -> Result<()> {
-        self.send(Command::SetConfigTrouble(why)).await
+        self.set_config_problem(why.map(|why| replica::Problem::new(why, "")))
+            .await
     }
 
     /// Returns the metric that the leader last reported.

@@ -101,6 +101,17 @@ impl Log {
         self.say(Level::ERROR, message, Fields::default());
     }
 
+    pub(crate) fn stopped(&self, error: &crate::Error) {
+        self.say(
+            Level::WARN,
+            &format!("stopped: {error}"),
+            Fields {
+                kind: "stopped",
+                ..Fields::default()
+            },
+        );
+    }
+
     /// One line. The message names all values itself: the fields are for programs, and `mqraft` does not print
     /// them a second time.
     fn say(&self, level: Level, message: &str, fields: Fields<'_>) {

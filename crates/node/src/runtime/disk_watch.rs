@@ -4,6 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use replica::Problem;
 use store::WriteError;
 
 use crate::files::set_aside;
@@ -14,20 +15,11 @@ const INTERVAL: Duration = Duration::from_secs(5);
 /// A disk with less space than this is called full.
 const FULL_BELOW: u64 = 1 << 20;
 
-const FULL: &str = "the disk with the data directory is full: free some space. The node stops at the first write that does not fit; nothing acknowledged is lost";
-
-/// The troubles with the node's files, which its status reports and which change nothing else.
-#[derive(Default)]
-pub(crate) struct FileTroubles {
-    pub(crate) disk: Option<String>,
-    pub(crate) config: Option<String>,
-}
-
-impl FileTroubles {
-    pub(crate) fn to_input(&self) -> replica::Input {
-        let all = self.disk.iter().chain(&self.config).cloned();
-        replica::Input::Disk(all.reduce(|first, second| format!("{first}; also, {second}")))
-    }
+fn full() -> Problem {
+    Problem::new(
+        "the disk with the data directory is full",
+        "free some space. The node stops at the first write that does not fit; nothing acknowledged is lost",
+    )
 }
 
 /// The state of the disk, as the thread that owns it sees it.
@@ -37,14 +29,14 @@ pub(crate) struct DiskWatch {
     /// In bytes; `None` where the file system does not say.
     free: Option<u64>,
     failure: Option<Failure>,
-    told: Option<String>,
+    told: Option<Problem>,
     /// The newest snapshot that was set aside, and whether that is yet to be reported.
     set_aside: (Option<PathBuf>, bool),
 }
 
 /// A step of housekeeping that failed.
 struct Failure {
-    message: String,
+    problem: Problem,
     /// The free space at that time.
     free: Option<u64>,
 }
@@ -67,8 +59,8 @@ impl DiskWatch {
         self.read_at.map_or(Duration::ZERO, left)
     }
 
-    /// The trouble, in words, if it has changed since the last call; `Some(None)`: it has ended.
-    pub(crate) fn news(&mut self) -> Option<Option<String>> {
+    /// The problem, if it has changed since the last call; `Some(None)`: it has ended.
+    pub(crate) fn news(&mut self) -> Option<Option<Problem>> {
         if self.wait().is_zero() {
             self.read_at = Some(Instant::now());
             self.free = free_space(&self.dir);
@@ -91,11 +83,11 @@ impl DiskWatch {
         std::mem::take(is_new).then(|| file.as_ref().map(|file| file.display().to_string()))
     }
 
-    fn trouble(&self) -> Option<String> {
+    fn trouble(&self) -> Option<Problem> {
         if self.free.is_some_and(|free| free < FULL_BELOW) {
-            return Some(FULL.to_owned());
+            return Some(full());
         }
-        self.failure.as_ref().map(|failure| failure.message.clone())
+        self.failure.as_ref().map(|failure| failure.problem.clone())
     }
 
     /// All housekeeping is done.
@@ -105,19 +97,21 @@ impl DiskWatch {
 
     /// A step of housekeeping failed. Nothing is lost with it.
     pub(crate) fn failed(&mut self, error: &WriteError) {
-        let message = match error {
-            WriteError::DiskFull { .. } => FULL.to_owned(),
+        let summary = "housekeeping in the data directory fails";
+        let problem = match error {
+            WriteError::DiskFull { .. } => full(),
             WriteError::Failed {
                 file,
                 operation,
                 source,
-            } => format!(
-                "housekeeping in the data directory fails: cannot {operation} {file}: {source}; check the disk"
+            } => Problem::new(
+                summary,
+                format!("cannot {operation} {file}: {source}; check the disk"),
             ),
-            error => format!("housekeeping in the data directory fails: {error}"),
+            error => Problem::new(summary, error.to_string()),
         };
         let free = free_space(&self.dir);
-        self.failure = Some(Failure { message, free });
+        self.failure = Some(Failure { problem, free });
     }
 
     /// Whether the step that failed may succeed now: each attempt takes space from other programs.
@@ -153,7 +147,7 @@ mod tests {
     #[test]
     fn a_full_disk_is_told_once_and_so_is_its_end() {
         let mut disk = watch(FULL_BELOW - 1);
-        assert_eq!(disk.news(), Some(Some(FULL.to_owned())));
+        assert_eq!(disk.news(), Some(Some(full())));
         assert_eq!(disk.news(), None);
         disk.free = Some(FULL_BELOW);
         assert_eq!(disk.news(), Some(None));
@@ -169,7 +163,7 @@ mod tests {
             operation: "create",
             source,
         });
-        let told = disk.news().flatten().expect("a trouble");
+        let told = disk.news().flatten().expect("a trouble").to_string();
         assert!(told.contains("cannot create next.tmp: broken"), "{told}");
         assert!(disk.may_retry(), "there is more space than before");
         disk.free = Some(0);

@@ -155,7 +155,6 @@ pub(crate) struct DriverState {
     was_due: bool,
     /// The keys have changed to these, so the sessions to come need a new plan.
     new_keys: Option<KeyRing>,
-    file_troubles: super::disk_watch::FileTroubles,
     is_leader: bool,
     shown_at: Time,
     /// When the list of online nodes may be updated again.
@@ -722,10 +721,7 @@ impl Driver {
                     .extend((file == SideFile::Pair).then_some(saved));
             }
             Some(Written::SetAside(file)) => self.state.inputs.push(Input::SetAside(file)),
-            Some(Written::Trouble(trouble)) => {
-                self.state.file_troubles.disk = trouble;
-                self.state.inputs.push(self.state.file_troubles.to_input());
-            }
+            Some(Written::Trouble(trouble)) => self.state.inputs.push(Input::Disk(trouble)),
             Some(Written::Failed(error)) => return Err(Error::Disk(Arc::new(error))),
             None => return Err(Error::Closed),
         }
@@ -792,10 +788,7 @@ impl Driver {
                 self.shared.on_tags(tags.clone());
                 Input::SetTags(tags)
             }
-            Command::SetConfigTrouble(trouble) => {
-                self.state.file_troubles.config = trouble;
-                self.state.file_troubles.to_input()
-            }
+            Command::SetConfigProblem(problem) => Input::ConfigProblem(problem),
             Command::SetRelinquishTimeout(timeout) => Input::SetRelinquishTimeout(timeout),
             Command::SetKeys(ring)
                 if self.state.new_keys.is_none() && self.replica.has_keys(&ring) =>

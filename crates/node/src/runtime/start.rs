@@ -441,7 +441,7 @@ impl NodeBuilder {
             shared.end();
             messaging.close().await;
             if let Err(error) = &result {
-                log.warn(&format!("stopped: {error}"));
+                log.stopped(error);
             }
             outcome.send_replace(Some(result.map_err(Arc::new)));
         });

@@ -32,7 +32,7 @@ pub(crate) enum Written {
     /// A file beside the log was replaced, or could not be.
     Side(SideFile, crate::Result<()>),
     /// The disk's problem has changed; `None`: there is none any more.
-    Trouble(Option<String>),
+    Trouble(Option<replica::Problem>),
     /// The newest snapshot that was set aside in the directory has changed; `None`: there is none any more.
     SetAside(Option<String>),
     /// Nothing more will be: the node must stop.

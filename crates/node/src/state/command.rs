@@ -68,7 +68,7 @@ pub(crate) enum Command {
     SetTags(Tags),
     SetRelinquishTimeout(Duration),
     SetKeys(KeyRing),
-    SetConfigTrouble(Option<String>),
+    SetConfigProblem(Option<replica::Problem>),
     /// Take a step, and then answer. Sent after a change of the [`WorkMonitor`](crate::handle::work_monitor::WorkMonitor).
     Wake(Option<oneshot::Sender<()>>),
     TakeOver,

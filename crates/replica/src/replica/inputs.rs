@@ -61,6 +61,7 @@ impl Replica {
                 self.with_pair(|pair, node, _| pair.on_notes_written(is_durable, node.now));
             }
             Input::Disk(trouble) => self.disk.warning = trouble,
+            Input::ConfigProblem(problem) => self.board.config_problem = problem,
             Input::Request {
                 token,
                 operation,

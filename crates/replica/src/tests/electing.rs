@@ -346,3 +346,26 @@ fn the_best_node_leads_again_after_each_long_outage() {
         }
     }
 }
+
+#[test]
+fn problems_of_the_disk_and_the_configuration_stay_apart() {
+    let mut fleet = Fleet::electing().with(&["a"]);
+    let problems = [("disk: full", "free space"), ("line 3", "correct it")]
+        .map(|(summary, remedy)| crate::Problem::new(summary, remedy));
+    let [disk, config] = problems.clone().map(Some);
+    fleet.world.step(
+        &name("a"),
+        vec![Input::Disk(disk), Input::ConfigProblem(config)],
+    );
+    assert_eq!(
+        fleet
+            .world
+            .node("a")
+            .replica
+            .facts()
+            .report
+            .unwrap()
+            .problems,
+        problems
+    );
+}

@@ -3,8 +3,9 @@
 use replica::Problem;
 
 use super::{ClusterFacts, Finding};
+use crate::fault::ServiceProblem;
 use crate::files::FilesBehind;
-use crate::status::{ServiceState, ServiceStatus, StandbyState};
+use crate::status::{ServiceState, ServiceStatus, Standby, StandbyState};
 
 impl ServiceStatus {
     /// Returns the service's problems with their remedies. `now_ms` is the Unix time in
@@ -20,44 +21,39 @@ impl ServiceStatus {
     }
 
     pub(super) fn findings(&self, facts: &ClusterFacts, now_ms: u64) -> Vec<Finding> {
-        let other_key = &facts.other_key;
-        let finding = |(place, problem): (usize, &String)| {
-            // A problem has the form "clause" or "clause: cause".
-            let clause = problem.split(": ").next().unwrap_or(problem);
-            let remedy = match clause {
-                _ if place == 0 && self.state.is_fault() => Some(self.remedy(now_ms)),
-                "is paused" => Some(format!(
+        // The service's records cannot tell these machines from one that is off.
+        let standby = |it: &Standby| match it.state {
+            StandbyState::Offline if facts.node(&it.machine).is_some() => {
+                format!("{} does not offer it", it.machine)
+            }
+            StandbyState::Offline if facts.other_key.contains(&it.machine) => {
+                format!("{} has another cluster key", it.machine)
+            }
+            _ => it.in_words(),
+        };
+        let finding = |problem: &ServiceProblem| {
+            let remedy = match problem {
+                ServiceProblem::Fault => Some(self.remedy(now_ms)),
+                ServiceProblem::Paused { .. } => Some(format!(
                     "after the maintenance, run `mqraft service resume {}`",
                     for_shell(&self.name)
                 )),
-                "has files that are no longer copied" => files_remedy(self, now_ms),
-                "has no ready standby" => standby_remedy(self, facts),
-                _ => None,
+                ServiceProblem::FilesNotCopied { .. } => files_remedy(self, now_ms),
+                ServiceProblem::NoReadyStandby => standby_remedy(self, facts),
+                ServiceProblem::Other(_) => None,
             };
             // The remedy is a sentence of its own, since the cause has a colon already.
             let mut remedy = remedy.unwrap_or_default();
             if let Some(first) = remedy.get_mut(..1) {
                 first.make_ascii_uppercase();
             }
-            let mut summary = format!("service {:?} {problem}", self.name);
-            // The service's records cannot tell such machines from one that is off.
-            let online = facts
-                .nodes
-                .iter()
-                .map(|node| (&node.status.node, "does not offer it"));
-            let locked_out = other_key
-                .iter()
-                .map(|machine| (machine, "has another cluster key"));
-            for (machine, truth) in online.chain(locked_out) {
-                let offline = format!(" {machine} is offline");
-                summary = summary.replace(&offline, &format!(" {machine} {truth}"));
-            }
+            let description = problem.describe(self, &standby);
             Finding {
-                headline: format!("service {:?} {clause}", self.name),
-                problem: Problem::new(summary, remedy),
+                headline: format!("service {:?} {}", self.name, description.clause),
+                problem: Problem::new(format!("service {:?} {description}", self.name), remedy),
             }
         };
-        self.problems.iter().enumerate().map(finding).collect()
+        self.typed_problems.iter().map(finding).collect()
     }
 }
 

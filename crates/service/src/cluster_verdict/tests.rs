@@ -71,6 +71,7 @@ impl ClusterFacts {
             last_ran_ms: None,
         };
         service.standbys = machines.map(standby).collect();
+        service.typed_problems.clear();
         (service.problems, service.survives) = (Vec::new(), service.standbys.len());
         self.services = Some(vec![service]);
         self

@@ -16,6 +16,7 @@ use service::Reservation;
 use tracing::subscriber::{NoSubscriber, with_default};
 
 use super::launcher;
+use super::report::Remark;
 use crate::exit::plain_words;
 use crate::service::args::RunArgs;
 use crate::service::args::keys::{self, COMMAND, Effect, KEYS, Key};
@@ -50,8 +51,12 @@ pub(crate) struct Definition {
 }
 
 impl Definition {
-    /// Checks a section of the file in `dir`, for a node with these settings. An error begins with the line.
-    pub(crate) fn of(section: &Section, dir: &Path, node: &Layer) -> Result<Definition, String> {
+    /// Checks a section of the file in `dir`, for a node with these settings.
+    pub(crate) fn of(
+        section: &Section,
+        dir: &Path,
+        node: &Layer,
+    ) -> Result<Definition, SectionError> {
         let name = &section.name;
         let at = |line, why| in_section(section, line, why);
         check_name(name).map_err(|why| at(section.line, why))?;
@@ -183,7 +188,11 @@ fn check_name(name: &str) -> Result<(), String> {
 }
 
 /// Refuses an `env-file` in the `sync-dir` of any section: a variable such as `LD_PRELOAD` is as good as a command.
-pub(super) fn check_env_file(section: &Section, all: &[Section], dir: &Path) -> Result<(), String> {
+pub(super) fn check_env_file(
+    section: &Section,
+    all: &[Section],
+    dir: &Path,
+) -> Result<(), SectionError> {
     let real = |path: &String| {
         let path = dir.join(path);
         path.canonicalize().unwrap_or(path)
@@ -202,24 +211,22 @@ pub(super) fn check_env_file(section: &Section, all: &[Section], dir: &Path) -> 
         "`env-file` lies in `sync-dir` of service {:?}, so the cluster could decide what runs here: keep it elsewhere",
         other.name
     );
-    Err(at_its_key(section, why))
+    Err(at_its_key(section, Remark::about("env-file", why)))
 }
 
-/// Adds the line to a message about what this machine lacks: of the key that it begins with, or else of the program.
-pub(super) fn at_its_key(section: &Section, why: String) -> String {
-    let mut words = why.trim_start_matches(['`', '-']).split(['`', ' ', ':']);
-    let keys = [
-        words.next().unwrap_or_default(),
-        COMMAND,
-        "unit",
-        "container",
-    ];
-    let entry = |key| section.entries.iter().find(|entry| entry.key == key);
-    let line = keys
+/// The entry that a remark is about: that of its key, or else that of the program.
+pub(super) fn entry_of<'a>(section: &'a Section, remark: &Remark) -> Option<&'a Entry> {
+    let mut keys = remark
+        .key
+        .as_deref()
         .into_iter()
-        .find_map(entry)
-        .map_or(section.line, |entry| entry.line);
-    in_section(section, line, why)
+        .chain([COMMAND, "unit", "container"]);
+    keys.find_map(|key| section.entries.iter().find(|entry| entry.key == key))
+}
+
+pub(super) fn at_its_key(section: &Section, remark: Remark) -> SectionError {
+    let line = entry_of(section, &remark).map_or(section.line, |entry| entry.line);
+    in_section(section, line, remark.text)
 }
 
 /// Bars each service that names a resource of another. A resource stays with the service that has it among `running`,
@@ -252,11 +259,33 @@ pub(super) fn bar_rivals(wanted: &mut [Definition], running: &[Definition]) {
     }
 }
 
-fn in_section(section: &Section, line: usize, why: String) -> String {
-    format!(
-        "line {line}: [service.{}]: {why}",
-        section.name.escape_debug()
-    )
+/// A mistake in a section.
+#[derive(Debug)]
+pub(crate) struct SectionError {
+    line: usize,
+    service: String,
+    cause: String,
+}
+
+impl SectionError {
+    /// The message for a section that is not in a file yet.
+    pub(crate) fn without_line(&self) -> String {
+        format!("[service.{}]: {}", self.service.escape_debug(), self.cause)
+    }
+}
+
+impl std::fmt::Display for SectionError {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "line {}: {}", self.line, self.without_line())
+    }
+}
+
+fn in_section(section: &Section, line: usize, cause: String) -> SectionError {
+    SectionError {
+        line,
+        service: section.name.clone(),
+        cause,
+    }
 }
 
 fn has_nul(value: &Written) -> bool {
@@ -412,7 +441,7 @@ mod tests {
         let layer = Layer::from_toml(&format!("id = 'gw-1'\n[service.door]\n{keys}"))?;
         let dir = Path::new("/etc/mqraft");
         let definition = Definition::of(&layer.services[0], dir, &layer);
-        Ok(definition?.arguments)
+        Ok(definition.map_err(|it| it.to_string())?.arguments)
     }
 
     #[test]

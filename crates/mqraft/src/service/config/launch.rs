@@ -122,6 +122,7 @@ fn define(request: &Request, node: UCred) -> Result<(Definition, Setup), Failure
             .and_then(unit_of_process),
         ..Setup::of(&layer, &path, request.log.clone())
     };
-    let service = Definition::of(section, &setup.dir, &layer).map_err(|why| in_file(&why))?;
+    let service =
+        Definition::of(section, &setup.dir, &layer).map_err(|why| in_file(&why.to_string()))?;
     Ok((service, setup))
 }

@@ -26,6 +26,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use raft_over_mqtt::Problem;
 use raft_over_mqtt::{RaftNode, short_line};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
@@ -43,7 +44,7 @@ pub(crate) use {
     child::NODE_UNIT,
     launch::launch,
     notice::Notice,
-    report::{Hazard, HazardKind, Report},
+    report::{Hazard, HazardKind, Remark, Report},
 };
 
 /// How much of a mistake the node's status has, in characters.
@@ -116,10 +117,10 @@ impl Services {
         self.adjust();
         let mistakes = std::mem::take(&mut self.mistakes).join("; ");
         if !mistakes.is_empty() {
-            self.report(Some(format!("a section is not used: {mistakes}")))
+            self.report(Some(Problem::new("a section is not used", mistakes)))
                 .await;
         } else if let Some(hazard) = self.wanted.iter().find_map(|it| self.setup.unsafe_file(it)) {
-            let why = format!("{}: {}", self.path.display(), hazard.why);
+            let why = Problem::new(self.path.display().to_string(), hazard.why);
             tracing::warn!("{why}");
             self.report(Some(why)).await;
         }
@@ -132,7 +133,7 @@ impl Services {
         // Further lines are for the caller alone, since they may repeat secrets of a section.
         let refusal = outcome.as_ref().err().and_then(|why| why.lines().next());
         let refusal =
-            refusal.map(|why| format!("configuration not reloaded, nothing has changed: {why}"));
+            refusal.map(|why| Problem::new("configuration not reloaded, nothing has changed", why));
         refusal.iter().for_each(|why| tracing::error!("{why}"));
         self.report(refusal).await;
         for mut caller in callers {
@@ -156,11 +157,13 @@ impl Services {
     }
 
     /// Shows a mistake of the file in the node's status, or with `None` that there is none any more.
-    async fn report(&self, mistake: Option<String>) {
+    async fn report(&self, mistake: Option<Problem>) {
         if let Some(node) = &self.node {
             // A node that has stopped has no status.
             let _ = node
-                .set_config_trouble(mistake.map(|why| short_line(&why, SHOWN)))
+                .set_config_problem(
+                    mistake.map(|it| Problem::new(it.summary, short_line(&it.remedy, SHOWN))),
+                )
                 .await;
         }
     }

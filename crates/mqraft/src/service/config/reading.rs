@@ -6,9 +6,9 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 
 use super::child::{self, Setup};
-use super::definition::{self, Definition};
+use super::definition::{self, Definition, SectionError};
 use super::query::{self, Query};
-use super::report::{Hazard, HazardKind, Report};
+use super::report::{Hazard, HazardKind, Remark, Report};
 use crate::exit::Failure;
 #[cfg(target_os = "linux")]
 use crate::service::ownership;
@@ -120,10 +120,10 @@ impl Setup {
             };
             let report = self.examine(service, &change).await;
             if let Some(hazard) = report.hazards.first() {
-                mistakes.push(at_its_key(hazard.why.clone()));
+                mistakes.push(at_its_key(hazard.remark()));
                 examples.extend(hazard.example.iter().map(|lines| format!("\n{lines}")));
             } else if let Some(why) = report.lack {
-                mistakes.push(at_its_key(with_hint(section, why)));
+                mistakes.push(at_its_key(with_hint(section, &self.dir, why)));
             }
             checked.push(Checked {
                 name: service.name.clone(),
@@ -158,7 +158,9 @@ impl Setup {
         if !is_new {
             report.lack.take_if(|_| !may_be_new);
             report.hazards.retain(|hazard| change.is_refused_by(hazard));
-            report.warnings.retain(|why| why.starts_with("`env-file`"));
+            report
+                .warnings
+                .retain(|it| it.key.as_deref() == Some("env-file"));
         }
         report
     }
@@ -174,31 +176,40 @@ impl Setup {
             let open = ownership::first_open(&ownership::steps(&self.file))?;
             let why = format!("root reads this file, but {open}");
             let remedy = "let only root write there, run mqraft as that user";
-            return Some(Hazard::unsafe_root(&why, remedy, None));
+            return Some(Hazard::unsafe_root(None, &why, remedy, None));
         }
         None
     }
 
     /// Checks one of the sections `all` of a file.
-    fn define(&self, section: &Section, all: &[Section]) -> Result<Definition, String> {
+    fn define(&self, section: &Section, all: &[Section]) -> Result<Definition, SectionError> {
         let service = Definition::of(section, &self.dir, &self.node)?;
         definition::check_env_file(section, all, &self.dir)?;
         Ok(service)
     }
 
-    fn in_file(&self, why: &str) -> String {
+    fn in_file(&self, why: &SectionError) -> String {
         let path = self.node.file.as_deref().unwrap_or(&self.dir);
         format!("{}, {why}", path.display())
     }
 }
 
 /// A file in a home directory is visible to the operator, and missing for the packaged unit.
-fn with_hint(section: &Section, why: String) -> String {
-    let is_in_home = why.contains("/home/") || why.contains("/root/");
-    match is_in_home && section.texts("user").is_empty() && !rustix::process::geteuid().is_root() {
-        true => format!("{why}; for a file in a home directory, name its owner in `user`"),
-        false => why,
+fn with_hint(section: &Section, dir: &Path, mut lack: Remark) -> Remark {
+    let values = definition::entry_of(section, &lack).map_or(&[][..], |it| section.texts(&it.key));
+    let mut paths = values
+        .iter()
+        .flat_map(|it| it.split([' ', '"', '\'', '=']))
+        .filter(|it| it.contains('/'));
+    let is_in_home = paths.any(|it| {
+        ["/home", "/root"]
+            .iter()
+            .any(|home| dir.join(it).starts_with(home))
+    });
+    if is_in_home && section.texts("user").is_empty() && !rustix::process::geteuid().is_root() {
+        lack.text += "; for a file in a home directory, name its owner in `user`";
     }
+    lack
 }
 
 /// Fails if a node would not start with these settings.

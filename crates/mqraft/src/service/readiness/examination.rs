@@ -15,7 +15,7 @@ use crate::process::user::own_account;
 use crate::service::args::RunArgs;
 use crate::service::args::resources::resolved;
 use crate::service::check::without_arguments;
-use crate::service::config::Report;
+use crate::service::config::{Remark, Report};
 use crate::service::resolver::Resolver;
 use crate::service::settings::{Settings, USUAL_DRIFT_PPM};
 use crate::service::{kind, secrets};
@@ -23,21 +23,24 @@ use crate::settings::{Connection, Layer};
 
 pub(crate) async fn examine(args: RunArgs, layer: &Layer) -> Report {
     let mut report = Report::default();
-    report.lack = fill(&mut report, args, layer)
-        .await
-        .err()
-        .map(|it| it.message);
+    report.lack = fill(&mut report, args, layer).await.err();
     report
 }
 
-async fn fill(report: &mut Report, args: RunArgs, layer: &Layer) -> Result<(), Failure> {
+async fn fill(report: &mut Report, args: RunArgs, layer: &Layer) -> Result<(), Remark> {
     if args.account.is_pending() {
-        return Err(args.account.prepare(args.kind.is_outside())?.enter(&args));
+        return Err(args
+            .account
+            .prepare(args.kind.is_outside())?
+            .enter(&args)
+            .into());
     }
     let resolver = Resolver::new(&args)?;
     resolver.refresh().await?;
     report.warnings = resolver.warnings();
-    report.warnings.extend(secrets::warning(&args));
+    report
+        .warnings
+        .extend(secrets::warning(&args).map(|text| Remark::about("user", text)));
     let mut settings = args.clone().settings(layer)?;
     settings.resolver = Some(resolver.clone());
     report.hazards = hazards::find(&settings, &kind::lines_of_root(&settings.kind).await);
@@ -45,23 +48,31 @@ async fn fill(report: &mut Report, args: RunArgs, layer: &Layer) -> Result<(), F
     if let Some(files) = settings.resources.sync_settings()
         && let Some(why) = sync_dir::fault(&files, args.account.makes_sync_dir)
     {
-        return Err(Failure::usage(format!("`sync-dir`: {why}")));
+        return Err(Failure::of_key("sync-dir", why).into());
     }
-    settings.resources.find_interfaces()?;
+    settings
+        .resources
+        .find_interfaces()
+        .map_err(|it| Remark::about("address", it.message))?;
     kind::find(&settings.kind).await?;
     let subject = Subject::with_lines(&settings, all_shell_lines(&settings));
     // The files of such a directory come with the service.
     if !resolver.is_in_sync_dir {
         must_exist(&settings.command)?;
-        if let Some(obstacle) = subject.examine().obstacle {
-            return Err(Failure::usage(obstacle.why()));
+        if let Some(lack) = subject.certain_lack().or_else(|| subject.likely_lack()) {
+            return Err(lack);
         }
     }
     // The start of a unit may provide what it lacks.
-    report.warnings.extend(kind::obstacle(&settings).await);
     report
         .warnings
-        .extend(kind::other_starters(&settings.kind).await);
+        .extend(kind::obstacle(&settings).await.map(Remark::of_program));
+    report.warnings.extend(
+        kind::other_starters(&settings.kind)
+            .await
+            .into_iter()
+            .map(Remark::of_program),
+    );
     report.values = values(&settings, &subject, &resolver)?;
     Ok(())
 }

@@ -64,6 +64,7 @@ fn ambiguous_sync_dir(settings: &Settings) -> Option<Hazard> {
     // As in `directory = "app"` with `sync-dir = "app/data"`.
     (!copied.starts_with(resolved(&working))).then_some(Hazard {
         kind: HazardKind::Misleading,
+        key: Some("sync-dir".to_owned()),
         why,
         example: None,
     })
@@ -82,6 +83,7 @@ fn docker_client(settings: &Settings) -> Option<Hazard> {
         why: format!(
             "`command` starts a Docker container, which outlives a stop of the service, and may run twice after a move: {remedy}"
         ),
+        key: None,
         example: Some(example),
     })
 }
@@ -103,10 +105,10 @@ fn unsafe_root(settings: &Settings, of_units: &[String]) -> Option<Hazard> {
             let why = format!(
                 "`{key}`: {file} lies in `sync-dir` of service {service:?}, where each holder of the cluster key can change it"
             );
-            return Some(Hazard::unsafe_root(&why, "keep it elsewhere, name another `user`", Some(service.clone())));
+            return Some(Hazard::unsafe_root(Some(key), &why, "keep it elsewhere, name another `user`", Some(service.clone())));
         }
         let why = format!("`{key}`: root uses {file}, but {}", ownership::first_open(&steps)?);
-        Some(Hazard::unsafe_root(&why, "let only root write there, name another `user`", None))
+        Some(Hazard::unsafe_root(Some(key), &why, "let only root write there, name another `user`", None))
     });
     of_file.or_else(|| {
         // Root writes the cluster's files to wherever such a link leads.
@@ -114,6 +116,7 @@ fn unsafe_root(settings: &Settings, of_units: &[String]) -> Option<Hazard> {
         let open = ownership::first_open(ownership::up_to_last_link(&steps))?;
         let why = format!("`sync-dir`: root follows a link to it, but {open}");
         Some(Hazard::unsafe_root(
+            Some("sync-dir"),
             &why,
             "write the path without the link",
             None,

@@ -25,6 +25,7 @@ use tokio::sync::mpsc;
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{sleep, timeout};
 
+use super::config::Remark;
 use super::kind;
 use super::resolver::Resolver;
 use super::settings::Settings;
@@ -50,9 +51,13 @@ const DISK_LIMIT: Duration = Duration::from_secs(10);
 pub(super) fn must_be_startable(settings: &Settings) -> Result<(), Failure> {
     must_exist(&settings.command)?;
     match (shell_lines(settings).first(), must_exist(&["sh".into()])) {
-        (Some((key, _)), Err(_)) => Err(Failure::usage(format!(
-            "--{key} is a line for `sh`, which is missing: install a shell, or add its directory to PATH"
-        ))),
+        (Some((key, _)), Err(_)) => {
+            let mut failure = Failure::usage(format!(
+                "--{key} is a line for `sh`, which is missing: install a shell, or add its directory to PATH"
+            ));
+            failure.key = Some(key);
+            Err(failure)
+        }
         _ => Ok(()),
     }
 }
@@ -225,7 +230,7 @@ struct Subject {
     settings: Settings,
     /// Each file with the key that needs it.
     needs: Vec<(&'static str, Need)>,
-    syntax_fault: Option<String>,
+    syntax_fault: Option<Remark>,
 }
 
 struct Examined {
@@ -285,9 +290,12 @@ impl Subject {
             needs.retain(|(key, _)| *key == "on-promote");
         }
         let syntax_fault = |(key, line): &(&str, &OsStr)| {
-            Some(format!(
-                "`{key}`: correct the shell line: {}",
-                shell_syntax_fault(line)?
+            Some(Remark::about(
+                key,
+                format!(
+                    "`{key}`: correct the shell line: {}",
+                    shell_syntax_fault(line)?
+                ),
             ))
         };
         Subject {
@@ -297,24 +305,37 @@ impl Subject {
         }
     }
 
+    /// What is sure to prevent a start.
+    fn certain_lack(&self) -> Option<Remark> {
+        let entered = self
+            .settings
+            .resolver
+            .as_deref()
+            .map_or(Ok(()), Resolver::enter_directory);
+        let failure = entered
+            .and_then(|()| must_be_startable(&self.settings))
+            .err();
+        failure
+            .map(Remark::from)
+            .or_else(|| newly_unsafe(&self.settings).map(Remark::of_program))
+    }
+
+    /// A shell line that cannot be read, or a file that is missing.
+    fn likely_lack(&self) -> Option<Remark> {
+        let missing = |(key, need): &(_, Need)| Some(Failure::of_key(*key, need.fault()?).into());
+        self.syntax_fault
+            .clone()
+            .or_else(|| self.needs.iter().find_map(missing))
+    }
+
     fn examine(&self) -> Examined {
         let resolver = self.settings.resolver.as_deref();
-        let certain = resolver
-            .map_or(Ok(()), Resolver::enter_directory)
-            .and_then(|()| must_be_startable(&self.settings))
-            .err()
-            .map(|failure| failure.message)
-            .or_else(|| newly_unsafe(&self.settings))
-            .map(Obstacle::Certain);
-        let missing = || {
-            self.needs.iter().find_map(|(key, need)| {
-                let why = format!("`{key}`: {}", need.fault()?);
-                Some(if *key == "check" {
-                    Obstacle::Check(why)
-                } else {
-                    Obstacle::Likely(why)
-                })
-            })
+        let certain = self.certain_lack().map(|it| Obstacle::Certain(it.text));
+        let weigh = |lack: Remark| match self.syntax_fault.is_none()
+            && lack.key.as_deref() == Some("check")
+        {
+            true => Obstacle::Check(lack.text),
+            false => Obstacle::Likely(lack.text),
         };
         let files = self
             .needs
@@ -331,12 +352,7 @@ impl Subject {
             surroundings,
         };
         Examined {
-            obstacle: certain.or_else(|| {
-                self.syntax_fault
-                    .clone()
-                    .map(Obstacle::Likely)
-                    .or_else(missing)
-            }),
+            obstacle: certain.or_else(|| self.likely_lack().map(weigh)),
             version,
             has_user_changed: resolver.is_some_and(Resolver::has_user_changed),
         }

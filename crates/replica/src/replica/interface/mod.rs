@@ -119,7 +119,9 @@ pub enum Input {
     Unwatch(Token),
     /// A warning for the operator about a disk that still takes writes;
     /// `None`: nothing any more.
-    Disk(Option<String>),
+    Disk(Option<crate::wire::Problem>),
+    /// A mistake in the configuration file, or `None` once it is corrected.
+    ConfigProblem(Option<crate::wire::Problem>),
     /// The newest file in which this node's state was saved after it lost to a take-over.
     SetAside(Option<String>),
     /// Starts a poll of all nodes, unless one is running or has just ended.

@@ -39,6 +39,7 @@ pub(crate) struct StatusBoard {
     /// Another MQTT client has replaced the status.
     is_replaced: bool,
     pub(crate) hint: LeaderHint,
+    pub(crate) config_problem: Option<crate::wire::Problem>,
 }
 
 impl StatusBoard {

@@ -43,6 +43,7 @@ impl Replica {
             .chain(self.cancelled_work())
             .chain(self.filling())
             .chain(self.disk.troubles())
+            .chain(self.board.config_problem.clone().map(Trouble::Config))
             .chain(self.pair_troubles().into_iter().flatten())
             .collect()
     }
