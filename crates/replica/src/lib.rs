@@ -29,8 +29,10 @@ mod name;
 mod pair;
 mod presence;
 mod replica;
+mod service_records;
 mod split_brain;
 mod state;
+mod stored_hint;
 mod tags;
 #[cfg(test)]
 mod tests;
@@ -45,7 +47,7 @@ pub use channel::keys::{ClusterId, ClusterKey, Incarnation, KEY_BYTES, KeyError,
 pub use channel::link::{Link, Session};
 pub use channel::peers::MAX_PEERS;
 pub use channel::refused::Refused;
-pub use client::requests::{RequestError, Token, full};
+pub use client::requests::Token;
 pub use client::{
     Client, ClientEffect, ClientEvent, ClientInput, ClientPlan, is_for_client, is_from_client,
 };
@@ -55,18 +57,18 @@ pub use formation::Plan;
 pub use formation::evidence::KeysOnDisk;
 pub use hash::{digest, sha256};
 pub use name::{MAX_NAME, Metric, MetricError, Name, NameError};
-pub use pair::{Loss, PairEvent, PairStatus, Tiebreaker};
+pub use pair::{Loss, PairEvent};
 pub use presence::agreed::{Agreed, AgreedNode, AgreedRole};
 pub use presence::observer::{Observer, ObserverInput};
 pub use presence::session_plan::SessionPlan;
 pub use presence::survey::Survey;
 pub use presence::{ActiveNode, Interest, MAX_NODES, PresenceEvent, PresenceRole};
 pub use replica::{
-    Autopilot, Availability, Backlog, Bequest, Config, Effect, Environment, Event, Gatherings,
-    HandOver, Input, LeaderTask, Limit, Part, RecordLease, Replica, ServiceRecords, Sizes,
-    StartError, StopReason, TaskEnd, TooShort, TransferReason, VoterState, Work, WorkEnd,
-    WorkHistory, WorkRecord, WriteId,
+    Autopilot, Availability, Backlog, Bequest, Config, Effect, Environment, Event, HandOver, Input,
+    LeaderTask, Limit, Part, RecordLease, Replica, Sizes, StartError, StopReason, TaskEnd,
+    TooShort, TransferReason, VoterState, Work, WorkEnd, WorkHistory, WorkRecord, WriteId,
 };
+pub use service_records::ServiceRecords;
 pub use state::bounds::{
     Bounds, KEPT_BYTES, MAX_HISTORY, MAX_HISTORY_BYTES, MAX_STATE_BYTES, SNAPSHOT_BYTES,
 };
@@ -93,10 +95,11 @@ pub use trouble::{Trouble, Undecided};
 pub use utc::utc;
 pub use wire::local;
 pub use wire::{
-    Answer, Change, Excess, Export, Formation, GatherHint, Holds, LeaseChoice, MAX_KEY,
+    Answer, Change, Excess, Export, Formation, GatherHint, Gatherings, Holds, LeaseChoice, MAX_KEY,
     MAX_TRANSACTION, MAX_VALUE, Member, MemberOperation, Members, NodeFacts, NodeReport,
-    NodeStatus, Operation, Origin, Path, Paths, Problem, Reading, Reply, Request, Save, SavedMeta,
-    Transfer, Value, Write, Written, key_fits, value_fits,
+    NodeStatus, Operation, Origin, PairStatus, Path, Paths, Problem, Reading, Reply, Request,
+    RequestError, Save, SavedMeta, Tiebreaker, Transfer, Value, Write, Written, full, key_fits,
+    value_fits,
 };
 
 /// Another name for a successful [`Answer`].

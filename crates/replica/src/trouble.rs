@@ -4,9 +4,8 @@ use std::fmt;
 use std::time::Duration;
 
 use crate::name::Name;
-use crate::pair::Tiebreaker;
 use crate::utc::utc;
-use crate::wire::Problem;
+use crate::wire::{Problem, Tiebreaker};
 
 /// The call by which a program with the library ends a wait.
 const TAKE_OVER: &str = "`node.take_over()` (`takeOver()` in JavaScript)";

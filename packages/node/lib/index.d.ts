@@ -401,7 +401,7 @@ export interface NodeEvents {
   error: [error: RaftError];
   /** It has stopped. */
   stop: [];
-  log: [line: string, level: 'info' | 'warn' | 'error'];
+  log: [line: string, level: 'info' | 'warn' | 'error', end?: { last: true }];
   /** The program hung, and the node gave up the lead; or it runs again. */
   stalled: [stalled: boolean];
 }

@@ -22,7 +22,7 @@ use crate::channel::endpoint::{Endpoint, Incoming, Publish};
 use crate::channel::keys::{ClusterId, Incarnation, KeyRing, Nonces};
 use crate::channel::link::{Link, Session};
 use crate::channel::refused::Refused;
-use crate::client::requests::{RequestError, Requests, Token, older_leader};
+use crate::client::requests::{Requests, Token, older_leader};
 use crate::client::watches::ClientWatches;
 use crate::formation::evidence::ClusterHint;
 use crate::name::Name;
@@ -30,7 +30,7 @@ use crate::state::{Cursor, KeyRange, Watched};
 use crate::topic::{Topic, Topics};
 use crate::wire::{
     Answer, Body, Chunk, ChunkRequest, Hello, Holds, NodeFacts, NodeStatus, Operation, Reading,
-    Reply, Request, Save, SaveRequest, Stale, StaleRead, TakeOver, name,
+    Reply, Request, RequestError, Save, SaveRequest, Stale, StaleRead, TakeOver, name,
 };
 
 /// How soon a client asks all nodes again; doubled while the answers name no leader.
@@ -269,7 +269,7 @@ impl Client {
         ring: KeyRing,
         seed: [u8; 32],
         now: Time,
-    ) -> Result<Client, crate::PrefixError> {
+    ) -> Result<Client, crate::topic::PrefixError> {
         let topics = Topics::new(prefix, cluster)?;
         let mut nonces = Nonces::new(&seed);
         let (key, incarnation) = nonces.draw_identity();
@@ -318,7 +318,7 @@ impl Client {
     }
 
     /// When to renew leases, if the leader gathers keep-alives.
-    pub fn gatherings(&self) -> Option<crate::Gatherings> {
+    pub fn gatherings(&self) -> Option<crate::wire::Gatherings> {
         self.requests.gatherings()
     }
 

@@ -13,11 +13,9 @@ use raft::{ClientId, Index, NodeKey, RequestNumber, Time};
 
 use crate::channel::endpoint::TooLarge;
 use crate::name::Name;
-use crate::replica::Gatherings;
-use crate::state::leases::MAX_LEASES;
 use crate::state::sessions::{MAX_ANSWERS, MAX_SESSION_BYTES, largest_answer};
-use crate::state::{LeaseId, MAX_ACTIONS, RESERVED};
-use crate::wire::{Answer, MAX_KEY, MAX_TRANSACTION, MAX_VALUE, Operation, Reply, Request, Write};
+use crate::state::{LeaseId, RESERVED};
+use crate::wire::{Answer, Gatherings, Operation, Reply, Request, RequestError, Write};
 
 /// How long the first answer may take before the request is sent again.
 const FIRST_RETRY: Duration = Duration::from_millis(250);
@@ -42,16 +40,6 @@ const NOT_YET: Duration = Duration::from_millis(100);
 /// How many requests may be under way, [`MAX_ANSWERS`] writes among them.
 const MAX_PENDING: usize = 4 * MAX_ANSWERS;
 
-/// What to do where a limit of the state is reached: of its bytes, or of its leases.
-pub fn full(limit: u64) -> String {
-    match limit == MAX_LEASES as u64 {
-        true => format!(
-            "the cluster has {limit} leases, as many as it takes: revoke some, or wait until some end"
-        ),
-        false => format!("the cluster's state is full (at most {limit}): delete something first"),
-    }
-}
-
 /// Why a leader is not asked for what it would not understand.
 pub(crate) fn older_leader(leader: &Name) -> String {
     format!("{leader} leads and runs an older build: upgrade it first")
@@ -60,57 +48,6 @@ pub(crate) fn older_leader(leader: &Name) -> String {
 /// The caller's own mark on a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Token(pub u64);
-
-/// The reason why a request failed.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error, minicbor::Encode, minicbor::Decode)]
-pub enum RequestError {
-    /// A write got no answer in time. It may have been applied or may yet be.
-    #[error("outcome unknown: no answer in time; it may have been done or may yet be")]
-    #[n(0)]
-    Unknown,
-    /// A read got no answer in time, or a write could not be sent to a leader.
-    #[error("no answer in time: is there a leader? see `mqraft status`")]
-    #[n(1)]
-    TimedOut,
-    /// Key or value is too large; nothing was sent.
-    #[error(
-        "too large: a key has at most {MAX_KEY} bytes, a value {MAX_VALUE} (those of a compare-and-swap \
-         together), and a transaction {MAX_ACTIONS} steps in each list and {MAX_TRANSACTION} bytes"
-    )]
-    #[n(2)]
-    TooLarge,
-    /// The client or the leader has too many requests in progress. Nothing was changed.
-    #[error("too many requests under way")]
-    #[n(3)]
-    Busy,
-    /// The lease has ended, or never existed. Nothing was changed.
-    #[error("there is no such lease, or none any more")]
-    #[n(4)]
-    NoSuchLease,
-    /// The store has reached its limit of bytes or leases. Nothing was changed.
-    #[error("{}", full(*.0))]
-    #[n(5)]
-    Full(#[n(0)] u64),
-    /// The leader refused the request for this reason.
-    #[error("{0}")]
-    #[n(6)]
-    Refused(#[n(0)] String),
-    /// The leader could not carry out the request in time, for this reason.
-    #[error("not in time: {0}")]
-    #[n(7)]
-    NotYet(#[n(0)] String),
-}
-
-impl RequestError {
-    /// The error of an operation that was sent and got no answer.
-    #[doc(hidden)]
-    pub fn unanswered(operation: &Operation) -> RequestError {
-        match operation.is_read() {
-            true => RequestError::TimedOut,
-            false => RequestError::Unknown,
-        }
-    }
-}
 
 /// The requests of one client that have no answer yet.
 ///

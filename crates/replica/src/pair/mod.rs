@@ -46,17 +46,15 @@ pub(crate) mod tiebreak;
 mod timed;
 mod votes;
 
-use std::fmt;
 use std::time::Duration;
 
 use bytes::Bytes;
-use minicbor::{Decode, Encode};
 use raft::{NodeKey, Time};
 
 use crate::channel::peers::Peers;
 use crate::name::Name;
-use crate::replica::{Config, Event};
 use crate::trouble::Trouble;
+use crate::wire::{PairStatus, Tiebreaker};
 use missing::PeerContact;
 use notes::Notebook;
 use standby::Standby;
@@ -110,19 +108,30 @@ pub(crate) enum Action {
     TakeOver(PairEvent),
     /// Replace the file of notes, and pass the outcome to [`Pair::on_notes_written`].
     SaveNotes(Bytes),
-    Report(Event),
+    Report(PairEvent),
+    StatusChanged,
+}
+
+/// The settings of a pair's node, and what it has stored.
+pub(crate) struct Options<'a> {
+    pub(crate) key: NodeKey,
+    pub(crate) tiebreaker: Tiebreaker,
+    pub(crate) take_over_after: Option<Duration>,
+    /// Identifies the machine's present boot.
+    pub(crate) boot: Option<u64>,
+    pub(crate) notes: Option<&'a [u8]>,
+    /// Whether the data directory was in use before.
+    pub(crate) has_log: bool,
 }
 
 impl Pair {
-    /// `None` for a node without a tiebreaker. `has_log` tells whether the data directory was in use before.
-    pub(crate) fn new(config: &Config, has_log: bool, now: Time) -> Option<Pair> {
-        let kind = config.tiebreaker.filter(|_| !config.witness)?;
-        let mut notebook = Notebook::open(config.key, config.pair_notes.as_deref());
-        let has_file = config.pair_notes.is_some();
-        let timed = config.take_over_after.map(|after| {
+    pub(crate) fn new(options: &Options<'_>, now: Time) -> Pair {
+        let mut notebook = Notebook::open(options.key, options.notes);
+        let (has_file, has_log) = (options.notes.is_some(), options.has_log);
+        let timed = options.take_over_after.map(|after| {
             TimedTakeOver::new(
                 after,
-                config.boot,
+                options.boot,
                 &notebook.notes,
                 has_log && !has_file,
                 now,
@@ -136,8 +145,8 @@ impl Pair {
             true => lone::RESUME_WAIT,
             false => lone::START_WAIT,
         };
-        Some(Pair {
-            tiebreak: Tiebreak::new(kind),
+        Pair {
+            tiebreak: Tiebreak::new(options.tiebreaker),
             peer: None,
             contact: PeerContact::default(),
             standby: Standby::default(),
@@ -154,7 +163,7 @@ impl Pair {
             was_ready: false,
             skipped_tokens: 0,
             actions: Vec::new(),
-        })
+        }
     }
 
     pub(crate) fn take_actions(&mut self) -> Vec<Action> {
@@ -204,15 +213,14 @@ impl Pair {
         set_aside: Option<String>,
     ) -> PairStatus {
         let is_storing_order = self.is_vouched() && !self.notebook.durable().is_vouched;
-        PairStatus {
-            tiebreaker: self.kind(),
-            peer: self.peer.as_ref().map(|(_, name)| name.to_string()),
-            is_ready: self.is_ready_to_go_alone(node),
-            awaits_operator: is_storing_order || self.left_behind(node, outage).is_some(),
-            is_split: node.split_brain.is_split(),
-            set_aside,
-            is_vouched: self.is_vouched() && !is_storing_order,
-        }
+        let mut status = PairStatus::new(self.kind());
+        status.peer = self.peer.as_ref().map(|(_, name)| name.to_string());
+        status.is_ready = self.is_ready_to_go_alone(node);
+        status.awaits_operator = is_storing_order || self.left_behind(node, outage).is_some();
+        status.is_split = node.split_brain.is_split();
+        status.set_aside = set_aside;
+        status.is_vouched = self.is_vouched() && !is_storing_order;
+        status
     }
 
     /// Reports when this node becomes able, or unable, to go on alone.
@@ -223,9 +231,9 @@ impl Pair {
         }
         if let Some((_, peer)) = self.peer.as_ref().filter(|_| is_ready) {
             let peer = peer.to_string();
-            self.act(Action::Report(Event::Pair(PairEvent::Ready { peer })));
+            self.act(Action::Report(PairEvent::Ready { peer }));
         }
-        self.act(Action::Report(Event::StatusChanged));
+        self.act(Action::StatusChanged);
     }
 
     /// `outage` is the trouble of a missing majority, and `is_silent` tells whether the leader has lost contact with a
@@ -274,67 +282,6 @@ impl Pair {
         let differs = node.peers.tiebreaker(key)? != Some(ours as u8);
         differs.then_some(Trouble::OtherTiebreaker { other, ours })
     }
-}
-
-/// The mechanism that decides which of two voters continues when they lose contact.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
-#[cbor(index_only)]
-#[non_exhaustive]
-pub enum Tiebreaker {
-    /// Retained flags on the one broker that both use.
-    #[n(0)]
-    Broker,
-    /// A command that switches the other machine off.
-    #[n(1)]
-    Fence,
-}
-
-impl Tiebreaker {
-    /// Returns the `mqraft` flag that selects it.
-    pub fn flag(self) -> &'static str {
-        match self {
-            Tiebreaker::Broker => "--tiebreaker broker",
-            Tiebreaker::Fence => "--fence",
-        }
-    }
-}
-
-/// `broker` or `fence`.
-impl fmt::Display for Tiebreaker {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Tiebreaker::Broker => "broker",
-            Tiebreaker::Fence => "fence",
-        })
-    }
-}
-
-/// The status of a node's tiebreaker.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
-#[non_exhaustive]
-pub struct PairStatus {
-    /// The tiebreaker that the node was started with.
-    #[n(0)]
-    pub tiebreaker: Tiebreaker,
-    /// The other node of the pair, or `None` if the cluster is not currently a pair.
-    #[n(1)]
-    pub peer: Option<String>,
-    /// Whether both nodes vote, and this one would continue if the other failed now.
-    #[n(2)]
-    pub is_ready: bool,
-    /// Whether the tiebreaker cannot decide, so that an operator may let this node take over.
-    #[n(3)]
-    pub awaits_operator: bool,
-    /// Whether both nodes had continued alone, and stopped when they met again.
-    #[n(4)]
-    pub is_split: bool,
-    /// The latest file in which this node saved its state after the other one took over.
-    #[n(5)]
-    pub set_aside: Option<String>,
-    /// Whether the node runs alone because an operator confirmed that its peer is off. The
-    /// confirmation survives restarts and needs no broker.
-    #[cbor(n(6), with = "raft::codec::unless_default", has_nil)]
-    pub is_vouched: bool,
 }
 
 /// How the peer has lost what it had stored.

@@ -14,7 +14,7 @@ use raft::Time;
 
 use super::{Action, Situation};
 use crate::name::Name;
-use crate::replica::StoredHint;
+use crate::stored_hint::StoredHint;
 
 /// How soon the records of old files are proposed again if they have not been applied.
 const PROPOSE_AGAIN: Duration = Duration::from_secs(2);

@@ -15,7 +15,7 @@ use super::{Action, Pair, PairEvent, Situation};
 use crate::channel::frame::{Header, VERSION};
 use crate::channel::link::{Link, Session};
 use crate::name::Name;
-use crate::replica::StoredHint;
+use crate::stored_hint::StoredHint;
 use crate::topic::Topic;
 use crate::trouble::Trouble;
 use crate::wire::{Hello, PairReport, Report, name};

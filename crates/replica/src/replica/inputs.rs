@@ -6,7 +6,6 @@ use crate::channel::endpoint::{Endpoint, Incoming};
 use crate::channel::frame::FrameError;
 use crate::channel::link::{Link, Session};
 use crate::channel::refused::Refused;
-use crate::client::requests::RequestError;
 use crate::name::Name;
 use crate::pair::Pair;
 use crate::presence::{Meaning, Read, Status};
@@ -15,7 +14,7 @@ use crate::replica::serve::asked::Origin;
 use crate::replica::{Effect, Event, Input, LeaderTask, Phase, Replica, TaskEnd};
 use crate::state::Watched;
 use crate::topic::Topic;
-use crate::wire::{Body, NodeFacts, Stale, StaleRead};
+use crate::wire::{Body, NodeFacts, RequestError, Stale, StaleRead};
 
 impl Replica {
     pub(super) fn take(&mut self, input: Input) {

@@ -43,6 +43,7 @@ use crate::name::{Metric, Name};
 use crate::pair::Pair;
 use crate::presence::session_plan::SessionPlan;
 use crate::presence::{Presence, PresenceEvent};
+use crate::service_records::ServiceRecords;
 use crate::split_brain::{SplitBrain, SummaryCache};
 use crate::state::store::Store;
 use crate::topic::Topics;
@@ -78,15 +79,12 @@ use status::poll::Poll;
 pub use identity::founding::Bequest;
 pub use interface::config::{Autopilot, Config, HandOver, StartError};
 pub use interface::event::{Event, Limit, Part, StopReason, TooShort, TransferReason, VoterState};
-pub use interface::services::ServiceRecords;
 pub use interface::task::{LeaderTask, TaskEnd, Work};
 pub use interface::write_id::WriteId;
 pub use interface::{Backlog, Effect, Environment, Input};
 pub use leadership::availability::Availability;
 pub use leadership::work::{WorkEnd, WorkHistory, WorkRecord};
-pub use serve::gathering::Gatherings;
 pub use serve::tasks::RecordLease;
-pub(crate) use status::hint::StoredHint;
 pub use status::sizes::Sizes;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -202,7 +200,20 @@ impl Replica {
         if durable != Durable::default() && !matches!(holds, Holds::Formed(_)) {
             return Err(StartError::Unfinished);
         }
-        let pair = Pair::new(&config, matches!(holds, Holds::Formed(_)), now);
+        let pair = config
+            .tiebreaker
+            .filter(|_| !config.witness)
+            .map(|tiebreaker| {
+                let options = crate::pair::Options {
+                    key: config.key,
+                    tiebreaker,
+                    take_over_after: config.take_over_after,
+                    boot: config.boot,
+                    notes: config.pair_notes.as_deref(),
+                    has_log: matches!(holds, Holds::Formed(_)),
+                };
+                Pair::new(&options, now)
+            });
         let Config {
             name,
             key,

@@ -13,11 +13,12 @@ use crate::formation::evidence::Evidence;
 use crate::name::Name;
 use crate::pair::flag::Flag;
 use crate::pair::tiebreak::{self, Owner};
-use crate::pair::{Action, Loss, Pair, PairEvent, PairStatus, Situation, Tiebreaker};
-use crate::replica::{Effect, Event, Phase, Replica, StoredHint, TransferReason};
+use crate::pair::{Action, Loss, Pair, PairEvent, Situation};
+use crate::replica::{Effect, Event, Phase, Replica, TransferReason};
+use crate::stored_hint::StoredHint;
 use crate::topic::Topic;
 use crate::trouble::Trouble;
-use crate::wire::{Body, Hello, TakeOver, Write};
+use crate::wire::{Body, Hello, PairStatus, TakeOver, Tiebreaker, Write};
 
 macro_rules! pair_situation {
     ($node:ident) => {
@@ -329,7 +330,8 @@ impl Replica {
             Action::Propose(writes) => drop(self.propose_own(Write::Own(writes))),
             Action::TakeOver(event) => self.take_over(event),
             Action::SaveNotes(file) => self.effects.push(Effect::SavePairNotes(file)),
-            Action::Report(event) => self.event(event),
+            Action::Report(event) => self.event(Event::Pair(event)),
+            Action::StatusChanged => self.event(Event::StatusChanged),
         }
     }
 

@@ -12,7 +12,7 @@ use crate::name::Name;
 use crate::pair::peer::votes_alone;
 use crate::presence::Presence;
 use crate::presence::agreed::Agreed;
-use crate::replica::ServiceRecords;
+use crate::service_records::ServiceRecords;
 use crate::state::store::Store;
 use crate::state::tokens::WallClock;
 use crate::wire::{Formation, name};

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use raft::{LogPosition, Payload, Raft};
 
-use crate::replica::ServiceRecords;
+use crate::service_records::ServiceRecords;
 use crate::state::NODES;
 use crate::state::reserved::{PAIRED, RETIRED, TOKEN_CLOCK, TOKEN_FLOOR};
 use crate::state::store::Store;

@@ -29,7 +29,6 @@ use crate::channel::keys::{ClusterId, Incarnation, KeyRing, hex, hex_decode};
 use crate::channel::link::Session;
 use crate::channel::speaker::Speaker;
 use crate::name::Metric;
-use crate::pair::{PairStatus, Tiebreaker};
 use crate::presence::{Condition, Status};
 use crate::state::Watched;
 use crate::state::snapshot_file::SavedSnapshot;
@@ -39,9 +38,9 @@ use crate::wire::command::{self, own_command};
 use crate::wire::{
     Answer, Body, Change, Chunk, ChunkRequest, Committed, Duplicate, Export, Formation, Handshake,
     Hello, Holds, Member, MemberOperation, Members, NodeStatus, Occupied, Operation, Origin,
-    Pairing, Part, Reading, Reply, Report, Request, RollAnswer, RollCall, Save, SaveRequest,
-    SavedMeta, Settled, Stale, StaleRead, TakeOver, Transfer, Value, Write, Written, from_slice,
-    to_vec,
+    PairStatus, Pairing, Part, Reading, Reply, Report, Request, RollAnswer, RollCall, Save,
+    SaveRequest, SavedMeta, Settled, Stale, StaleRead, TakeOver, Tiebreaker, Transfer, Value,
+    Write, Written, from_slice, to_vec,
 };
 
 const ROOT: &str = "raft/plant-a";

@@ -5,10 +5,9 @@ use std::time::Duration;
 use raft::{Durable, NodeKey};
 
 use super::world::{World, cluster_key, name};
-use crate::client::requests::RequestError;
 use crate::name::Metric;
 use crate::replica::{Config, Event, Input, StopReason};
-use crate::wire::{Answer, Change, MemberOperation, Operation, Transfer, Write};
+use crate::wire::{Answer, Change, MemberOperation, Operation, RequestError, Transfer, Write};
 
 const SECOND: Duration = Duration::from_secs(1);
 

@@ -4,9 +4,8 @@ use std::time::Duration;
 
 use super::world::{World, name};
 use crate::channel::frame::{HEADER, OLDEST, VERSION};
-use crate::client::requests::RequestError;
 use crate::replica::{Config, Input};
-use crate::wire::{Answer, Operation, Write};
+use crate::wire::{Answer, Operation, RequestError, Write};
 
 const LIMIT: usize = 8_192;
 

@@ -5,10 +5,10 @@ use std::time::Duration;
 use raft::{ClientId, NodeKey, RequestNumber, Time};
 
 use super::world::{World, name};
-use crate::client::requests::{RequestError, Requests, Token};
+use crate::client::requests::{Requests, Token};
 use crate::client::watches::ClientWatches;
 use crate::state::{Cursor, KeyEvent, KeyRange, Watched};
-use crate::wire::{Answer, Change, Operation, Reply, WatchReply, Write, Written};
+use crate::wire::{Answer, Change, Operation, Reply, RequestError, WatchReply, Write, Written};
 
 const SECOND: Duration = Duration::from_secs(1);
 

@@ -7,14 +7,14 @@ use bytes::Bytes;
 
 use super::world::{World, name};
 use crate::Trouble;
-use crate::client::requests::{RequestError, Token};
+use crate::client::requests::Token;
 use crate::replica::{Config, Event, Input, LeaderTask, TaskEnd, Work, WriteId};
 use crate::state::bounds::Bounds;
 use crate::state::pair::PAIR_OVERHEAD;
 use crate::state::{
     Action, Cursor, KeyEvent, KeyRange, LeaseId, MAX_ANSWER_BYTES, Transaction, Watched,
 };
-use crate::wire::{Answer, Operation, Transfer, Write};
+use crate::wire::{Answer, Operation, RequestError, Transfer, Write};
 
 const SECOND: Duration = Duration::from_secs(1);
 

@@ -6,10 +6,9 @@ use raft::{Durable, NodeKey, Role, Time};
 
 use super::world::{World, cluster_key, name};
 use crate::channel::link::Link;
-use crate::client::requests::RequestError;
 use crate::name::Metric;
 use crate::replica::{Autopilot, Config, HandOver, Input, StopReason};
-use crate::wire::{Answer, Change, MemberOperation, Operation, Transfer, Write};
+use crate::wire::{Answer, Change, MemberOperation, Operation, RequestError, Transfer, Write};
 use crate::{Event, Members};
 
 const SECOND: Duration = Duration::from_secs(1);

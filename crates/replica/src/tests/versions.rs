@@ -6,10 +6,9 @@ use raft::{Durable, Entry, Index, Payload, Term, Time};
 
 use super::world::{World, name};
 use crate::channel::frame::{FrameError, OLDEST, USUAL, VERSION};
-use crate::client::requests::RequestError;
 use crate::replica::{Config, Input, Replica, StartError};
 use crate::wire::{
-    Answer, Body, Change, MemberOperation, Operation, SaveRequest, Transfer, to_vec,
+    Answer, Body, Change, MemberOperation, Operation, RequestError, SaveRequest, Transfer, to_vec,
 };
 use crate::{ClusterId, Event, Metric, Refused};
 

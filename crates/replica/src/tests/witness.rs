@@ -7,11 +7,10 @@ use raft::{Durable, NodeKey};
 
 use super::world::{World, cluster_key, name};
 use crate::channel::keys::KeyRing;
-use crate::client::requests::RequestError;
 use crate::replica::{Config, Event, Replica, StartError, StopReason};
 use crate::wire::{
-    Answer, Body, Change, Formation, Holds, MemberOperation, Operation, StaleRead, Value, Write,
-    from_slice, to_vec,
+    Answer, Body, Change, Formation, Holds, MemberOperation, Operation, RequestError, StaleRead,
+    Value, Write, from_slice, to_vec,
 };
 
 const SECOND: Duration = Duration::from_secs(1);

@@ -7,10 +7,8 @@ use bytes::Bytes;
 use minicbor::{Decode, Encode};
 use raft::Time;
 
-use crate::client::requests::RequestError;
-use crate::replica::Gatherings;
 use crate::state::{Cursor, KeyRange, Watched};
-use crate::wire::{Answer, Operation, Reading};
+use crate::wire::{Answer, Gatherings, Operation, Reading, RequestError};
 
 /// A message of the client.
 #[derive(Debug, Encode, Decode)]

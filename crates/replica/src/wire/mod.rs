@@ -10,11 +10,13 @@
 mod cbor;
 pub(crate) mod command;
 mod formation;
+mod gathering;
 mod limits;
 pub mod local;
 mod members;
 mod pair;
 mod request;
+mod request_error;
 mod snapshot;
 mod status;
 mod version;
@@ -25,20 +27,22 @@ use minicbor::{Decode, Encode};
 use raft::NodeKey;
 
 use crate::name::Name;
-use crate::pair::PairStatus;
 
 pub use cbor::Value;
 pub(crate) use cbor::{append_to, from_slice, several, to_vec};
 pub(crate) use formation::{Ancestry, Committed, Hello, PairReport, Report, Standing};
 pub use formation::{Formation, Holds, Origin};
+pub use gathering::Gatherings;
 pub use limits::{Excess, MAX_TRANSACTION};
 pub use limits::{key_fits, value_fits};
 pub use members::{Change, LeaseChoice, Member, MemberOperation, Members, Transfer};
 pub(crate) use pair::{Epoch, Pairing, Settled, TakeOver};
+pub use pair::{PairStatus, Tiebreaker};
 pub use request::{
     Answer, GatherHint, MAX_KEY, MAX_VALUE, Operation, Reading, Reply, Request, Write, Written,
 };
 pub(crate) use request::{Stale, StaleRead};
+pub use request_error::{RequestError, full};
 pub(crate) use snapshot::{Chunk, ChunkRequest, SaveRequest};
 pub use snapshot::{Export, Save, SavedMeta};
 pub use status::{NodeFacts, NodeReport, NodeStatus, Path, Paths, Problem};

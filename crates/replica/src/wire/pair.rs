@@ -1,5 +1,7 @@
 //! What the two nodes of a pair say to each other, and what an operator says to one of them.
 
+use std::fmt;
+
 use minicbor::{Decode, Encode};
 use raft::{Index, Term};
 
@@ -55,4 +57,81 @@ pub(crate) struct TakeOver {
     /// The node's term.
     #[n(1)]
     pub(crate) term: Term,
+}
+
+/// The mechanism that decides which of two voters continues when they lose contact.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+#[cbor(index_only)]
+#[non_exhaustive]
+pub enum Tiebreaker {
+    /// Retained flags on the one broker that both use.
+    #[n(0)]
+    Broker,
+    /// A command that switches the other machine off.
+    #[n(1)]
+    Fence,
+}
+
+impl Tiebreaker {
+    /// Returns the `mqraft` flag that selects it.
+    pub fn flag(self) -> &'static str {
+        match self {
+            Tiebreaker::Broker => "--tiebreaker broker",
+            Tiebreaker::Fence => "--fence",
+        }
+    }
+}
+
+/// `broker` or `fence`.
+impl fmt::Display for Tiebreaker {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Tiebreaker::Broker => "broker",
+            Tiebreaker::Fence => "fence",
+        })
+    }
+}
+
+/// The status of a node's tiebreaker.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[non_exhaustive]
+pub struct PairStatus {
+    /// The tiebreaker that the node was started with.
+    #[n(0)]
+    pub tiebreaker: Tiebreaker,
+    /// The other node of the pair, or `None` if the cluster is not currently a pair.
+    #[n(1)]
+    pub peer: Option<String>,
+    /// Whether both nodes vote, and this one would continue if the other failed now.
+    #[n(2)]
+    pub is_ready: bool,
+    /// Whether the tiebreaker cannot decide, so that an operator may let this node take over.
+    #[n(3)]
+    pub awaits_operator: bool,
+    /// Whether both nodes had continued alone, and stopped when they met again.
+    #[n(4)]
+    pub is_split: bool,
+    /// The latest file in which this node saved its state after the other one took over.
+    #[n(5)]
+    pub set_aside: Option<String>,
+    /// Whether the node runs alone because an operator confirmed that its peer is off. The
+    /// confirmation survives restarts and needs no broker.
+    #[cbor(n(6), with = "raft::codec::unless_default", has_nil)]
+    pub is_vouched: bool,
+}
+
+impl PairStatus {
+    /// The status of a node without a peer.
+    #[doc(hidden)]
+    pub fn new(tiebreaker: Tiebreaker) -> PairStatus {
+        PairStatus {
+            tiebreaker,
+            peer: None,
+            is_ready: false,
+            awaits_operator: false,
+            is_split: false,
+            set_aside: None,
+            is_vouched: false,
+        }
+    }
 }

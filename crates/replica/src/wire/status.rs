@@ -8,7 +8,7 @@ use raft::NodeKey;
 
 use crate::channel::keys::Incarnation;
 use crate::name::Metric;
-use crate::pair::PairStatus;
+use crate::wire::PairStatus;
 
 /// The status that a node reports to a client.
 #[derive(Clone, Debug, PartialEq, Encode, Decode)]

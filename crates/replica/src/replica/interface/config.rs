@@ -9,11 +9,12 @@ use crate::channel::keys::{ClusterKey, KeyRing};
 use crate::failover::Failover;
 use crate::formation::Plan;
 use crate::name::{Metric, Name};
-use crate::pair::Tiebreaker;
-use crate::replica::{Bequest, ServiceRecords};
+use crate::replica::Bequest;
+use crate::service_records::ServiceRecords;
 use crate::state::bounds::Bounds;
 use crate::tags::Tags;
 use crate::topic::PrefixError;
+use crate::wire::Tiebreaker;
 
 /// The settings of a node.
 #[derive(Clone, Debug)]

@@ -5,7 +5,6 @@
 
 pub(super) mod config;
 pub(super) mod event;
-pub(super) mod services;
 pub(super) mod task;
 pub(super) mod write_id;
 
@@ -17,12 +16,12 @@ use raft::{Persist, PersistSeq, Time};
 use crate::channel::endpoint::{Announced, Publish};
 use crate::channel::keys::KeyRing;
 use crate::channel::link::{Link, Session};
-use crate::client::requests::{RequestError, Token};
+use crate::client::requests::Token;
 use crate::name::{Metric, Name};
 use crate::replica::{Availability, Event, LeaderTask, TaskEnd};
 use crate::state::{Cursor, KeyRange, Watched};
 use crate::tags::Tags;
-use crate::wire::{Answer, Operation};
+use crate::wire::{Answer, Operation, RequestError};
 
 /// The readings that a runtime takes before each step.
 ///

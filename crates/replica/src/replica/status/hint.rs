@@ -7,11 +7,11 @@ use std::time::Duration;
 use raft::{LeadershipToken, Raft, Role, Term, Time};
 
 use crate::channel::endpoint::Publish;
-use crate::channel::keys::KeyRing;
 use crate::formation::evidence::MAX_HOLDERS;
 use crate::name::Metric;
 use crate::pair::Pair;
 use crate::replica::{Effect, Phase, Replica};
+use crate::stored_hint::{Tagged, tagged};
 use crate::wire::Write;
 
 /// How long the hint still shows keys after the last one is deleted, so that it does not change with every write.
@@ -42,61 +42,6 @@ pub(crate) struct Hint {
     unchanged: Vec<String>,
     /// If the cluster stores keys: the index of the configuration whose members are listed.
     keys_on: Option<raft::Index>,
-}
-
-/// The part of a hint that tells a node of a pair whether its peer has gone on without it. Any MQTT client may have
-/// written it, but only a holder of the cluster key can make the tags in it.
-#[derive(serde::Deserialize)]
-pub(crate) struct StoredHint {
-    pub(crate) leader: String,
-    pub(crate) term: u64,
-    /// The index of the entry since which the leader of a pair has voted alone.
-    pub(crate) alone: Option<u64>,
-    pub(crate) cluster_id: Option<String>,
-    tag: Option<String>,
-    /// The tag was made with a cluster key that this node lacks.
-    #[serde(skip)]
-    pub(crate) has_other_key: bool,
-    /// Tags of the services' copies that have not changed since then.
-    #[serde(default)]
-    pub(crate) unchanged: Vec<String>,
-}
-
-impl StoredHint {
-    pub(crate) fn parse(ring: &KeyRing, topic: &str, payload: &[u8]) -> Option<StoredHint> {
-        let hint: StoredHint = serde_json::from_slice(payload).ok()?;
-        let has_other_key = hint.tag.is_some() && Tagged::verified(ring, topic, payload).is_none();
-        Some(StoredHint {
-            has_other_key,
-            ..hint
-        })
-    }
-}
-
-/// The fields of the hint that a node reads.
-#[derive(serde::Deserialize)]
-struct Tagged {
-    /// Not covered by the tag.
-    leader: Option<String>,
-    term: u64,
-    revision: u64,
-    tag: String,
-}
-
-impl Tagged {
-    fn verified(ring: &KeyRing, topic: &str, payload: &[u8]) -> Option<Tagged> {
-        let hint: Tagged =
-            (payload.len() <= MAX_HINT).then(|| serde_json::from_slice(payload).ok())??;
-        ring.verify(&tagged(topic, hint.term, hint.revision), &hint.tag)
-            .then_some(hint)
-    }
-}
-
-/// A hint has a few hundred bytes.
-const MAX_HINT: usize = 4 << 10;
-
-fn tagged(topic: &str, term: u64, revision: u64) -> Vec<u8> {
-    format!("leader\n{topic}\n{term}\n{revision}").into_bytes()
 }
 
 impl Replica {
