@@ -18,6 +18,10 @@ pub(super) struct ConsensusState {
     /// The formation record that is being written.
     saving: Option<Holds>,
     last_leader: Option<NodeKey>,
+    /// The term of the last entry that was applied.
+    pub(super) applied_term: raft::Term,
+    /// When this node last became leader.
+    pub(super) leads_since: raft::Time,
     /// Whether consensus has seen this step's time.
     pub(super) ticked: bool,
     /// The commands that are proposed at the end of this step.
@@ -199,7 +203,7 @@ impl Replica {
                 self.room.release(client, request);
                 if client == command::OWN {
                     self.on_record_refused(request);
-                    return self.on_expiry_refused(request);
+                    return self.lease_clock.on_expiry_refused(request, self.now);
                 }
                 if self.tasks.owns(client) {
                     return self.task_refused(request, refusal);
@@ -234,12 +238,16 @@ impl Replica {
         if let Payload::Command(command) = &entry.payload {
             self.room.release(command.client, command.request);
         }
-        self.roll_call.applied_term = entry.term;
-        self.count_leases(entry.term, applied.as_ref().map(|applied| &applied.answer));
+        self.consensus.applied_term = entry.term;
+        if self.leads() && self.is_current() {
+            let answer = applied.as_ref().map(|applied| &applied.answer);
+            self.lease_clock
+                .on_applied(&self.store, entry.term, answer, self.now);
+        }
         if let Payload::Command(command) = &entry.payload
             && command.client == command::OWN
         {
-            self.on_own_applied(command.request);
+            self.lease_clock.on_own_applied(command.request);
             self.with_split_brain(|split, node, _| split.notice_retirement(node));
         }
         if let Some(applied) = applied {
@@ -283,7 +291,7 @@ impl Replica {
             self.serving.clear();
             self.room.forget();
             self.tasks_lose_the_lead();
-            self.stop_counting_leases();
+            self.lease_clock = Default::default();
         }
         self.on_leader_changed();
         self.outdated.versions = true;

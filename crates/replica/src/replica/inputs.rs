@@ -75,8 +75,8 @@ impl Replica {
                 }
             }
             Input::Task(task) => self.begin_task(task),
-            Input::Watch { token, range, from } => self.watch(token, range, from),
-            Input::Unwatch(token) => self.unwatch(token),
+            Input::Watch { token, range, from } => self.watch_server().watch(token, range, from),
+            Input::Unwatch(token) => self.watch_server().unwatch(token),
             Input::SetAside(file) => self.set_aside = file,
             Input::Poll => self.poll_nodes(),
             Input::TakeOver => self.order_take_over(),
@@ -422,7 +422,7 @@ impl Replica {
                     .answered_by(reply.number, &from, key, has_namesake);
                 self.on_reply(reply);
             }
-            (Body::Watch(request), false) => self.on_watch(&from, request),
+            (Body::Watch(request), false) => self.watch_server().on_watch(&from, request),
             (Body::SaveRequest(request), false) => self.on_save_request(&from, request),
             (Body::ChunkRequest(request), false) => self.on_chunk_request(&from, request),
             _ => return Err(Refused::Misplaced),

@@ -397,10 +397,12 @@ impl Replica {
             self.leaving_deadline(),
             self.growth_deadline(),
             self.ask_pair(Pair::deadline),
-            self.leases_deadline(),
+            self.lease_clock.deadline(),
             self.held_reads_deadline(),
             self.confirmed_reads_deadline(),
-            self.watches_deadline(),
+            self.watches
+                .deadline(&self.store, self.now)
+                .filter(|_| self.has_state()),
             self.ledger_deadline(),
             self.tasks_deadline(),
             self.compaction_deadline(),
@@ -413,8 +415,22 @@ impl Replica {
 
     // The end of a step.
 
+    /// Ends a step. Each phase works on the results of the earlier ones, so their order matters.
     fn settle(&mut self) {
         self.pass_time();
+        self.update_permissions();
+        self.propose();
+        self.serve_applied_state();
+        self.steer();
+        self.follow_presence();
+        self.announce();
+        // Last, so that a node which stops here has sent all that it owes.
+        self.check_membership();
+        self.with_split_brain(|split, node, _| split.retire(node));
+    }
+
+    /// Decides what other clusters and the pair's peer allow, before any request is served.
+    fn update_permissions(&mut self) {
         if self.is_led() {
             self.lobby.evidence.on_leader();
         }
@@ -424,6 +440,10 @@ impl Replica {
         });
         self.keep_timed_take_over();
         self.keep_lone();
+    }
+
+    /// Collects this step's proposals, and passes them to consensus as one batch.
+    fn propose(&mut self) {
         self.ask_to_join();
         self.send_requests();
         self.confirm_reads();
@@ -441,11 +461,19 @@ impl Replica {
             true if self.consensus.ticked => {}
             true => self.consensus(raft::Input::Tick),
         }
+    }
+
+    /// Answers reads and watches, which must see all that this step has applied.
+    fn serve_applied_state(&mut self) {
         self.compact();
-        self.watch_room();
+        self.room.update_level(&self.store);
         self.answer_confirmed_reads();
-        self.serve_watches();
+        self.watch_server().serve();
         self.forget_export();
+    }
+
+    /// Moves the lead and the votes. It reads the presence events before the next phase takes them.
+    fn steer(&mut self) {
         self.check_disk_progress();
         self.with_split_brain(|split, node, _| split.keep_contact(node));
         self.look_for_workers();
@@ -453,6 +481,10 @@ impl Replica {
         self.consult_autopilot();
         self.follow_pace();
         self.check_leaving();
+    }
+
+    /// Passes arrivals and departures on to the program and the pair.
+    fn follow_presence(&mut self) {
         self.follow_agreed();
         // The agreed list may have added presence events.
         self.look_for_workers();
@@ -471,7 +503,12 @@ impl Replica {
             }
         }
         self.keep_pair();
+        // Again, because the tiebreaker may just have made this node the only voter.
         self.keep_lone();
+    }
+
+    /// Updates what is derived from the node's state, and publishes it once for the whole step.
+    fn announce(&mut self) {
         self.with_split_brain(|split, node, nonces| split.announce_stance(node, nonces));
         self.update_rank();
         self.update_limits();
@@ -482,8 +519,6 @@ impl Replica {
         self.publish_status();
         self.publish_leader();
         self.flush_publishes();
-        self.check_membership();
-        self.with_split_brain(|split, node, _| split.retire(node));
     }
 
     fn pass_time(&mut self) {

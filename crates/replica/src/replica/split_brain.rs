@@ -35,9 +35,9 @@ macro_rules! situation {
             presence: &$node.presence,
             agreed: &$node.roll_call.agreed,
             is_led: $node.is_led(),
-            leads_since: $node.tasks.leads_since,
+            leads_since: $node.consensus.leads_since,
             leaderless_since: $node.duplicates.leaderless_since,
-            applied_term: $node.roll_call.applied_term,
+            applied_term: $node.consensus.applied_term,
             queued_proposals: $node.consensus.proposals.len() as u64,
             is_mixed: $node.is_mixed(),
             can_raise_tokens: $node.split_brain.has_token_floor()

@@ -75,8 +75,6 @@ const FEW: usize = 64;
 #[derive(Default)]
 pub(crate) struct RollCall {
     pub(crate) agreed: Agreed,
-    /// The term of the entry applied last.
-    pub(crate) applied_term: Term,
     /// While this node leads, and has applied an entry of its own term.
     ledger: Option<Ledger>,
     /// This node watches all others, and asks them whether they live.
@@ -350,7 +348,7 @@ impl Replica {
         self.endpoint.observes = self.observes() && !self.is_left_alone();
         self.endpoint.deaf_to_lobby = !self.answers_all();
         let term = self.term();
-        let leads = self.role() == Some(Role::Leader) && self.roll_call.applied_term == term;
+        let leads = self.role() == Some(Role::Leader) && self.consensus.applied_term == term;
         if !leads || self.phase != Phase::Running {
             self.roll_call.ledger = None;
             self.presence.take_touched();

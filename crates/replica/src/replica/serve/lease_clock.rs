@@ -17,12 +17,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use raft::{RequestNumber, Role, Term, Time};
+use raft::{RequestNumber, Term, Time};
 
-use crate::replica::Replica;
 use crate::state::leases::Leases;
+use crate::state::store::Store;
 use crate::state::{LeaseId, LeaseStatus};
-use crate::wire::{Answer, Write};
+use crate::wire::Answer;
 
 /// How many leases one entry ends at most, and with how many keys; a lease with more ends alone.
 const BATCH: usize = 256;
@@ -108,90 +108,53 @@ impl LeaseClock {
             }
         }
     }
-}
 
-impl Replica {
-    /// An entry was applied: in our own term it begins, or changes, what we count.
-    pub(crate) fn count_leases(&mut self, term: Term, answer: Option<&Answer>) {
-        if self.role() != Some(Role::Leader) || term != self.term() {
-            return;
-        }
-        if self.lease_clock.term != Some(term) {
-            self.lease_clock = LeaseClock {
+    /// The leader has applied an entry of its own term, which starts the clock or may grant a lease.
+    pub(crate) fn on_applied(
+        &mut self,
+        store: &Store,
+        term: Term,
+        answer: Option<&Answer>,
+        now: Time,
+    ) {
+        if self.term != Some(term) {
+            *self = LeaseClock {
                 term: Some(term),
                 ..LeaseClock::default()
             };
-            for (lease, held) in self.store.leases().iter() {
-                let deadline = self.now + Duration::from_millis(held.ttl_ms);
-                self.lease_clock.set(lease, deadline);
+            for (lease, held) in store.leases().iter() {
+                let deadline = now + Duration::from_millis(held.ttl_ms);
+                self.set(lease, deadline);
             }
-            self.lease_clock.inherited = self.store.claims().map(|claim| claim.lease).collect();
+            self.inherited = store.claims().map(|claim| claim.lease).collect();
         }
         if let Some(Answer::Granted(grant)) = answer
-            && self.store.leases().get(grant.lease).is_some()
+            && store.leases().get(grant.lease).is_some()
         {
-            self.prolong(grant.lease, grant.ttl_ms);
+            self.prolong(grant.lease, grant.ttl_ms, now);
         }
-        self.lease_clock.tidy(self.store.leases());
+        self.tidy(store.leases());
     }
 
     /// Whether a claim may be that of a process which is gone. The next leader would give it its whole time again.
-    pub(crate) fn has_doubtful_claim(&self) -> bool {
-        let mut inherited = self.lease_clock.inherited.iter();
-        inherited.any(|lease| self.store.holds_claim(*lease))
+    pub(crate) fn has_doubtful_claim(&self, store: &Store) -> bool {
+        let mut inherited = self.inherited.iter();
+        inherited.any(|lease| store.holds_claim(*lease))
     }
 
-    pub(crate) fn stop_counting_leases(&mut self) {
-        self.lease_clock = LeaseClock::default();
-    }
-
-    fn prolong(&mut self, lease: LeaseId, ttl_ms: u64) {
-        if !self.lease_clock.is_ending(lease) {
-            let deadline = self.now + Duration::from_millis(ttl_ms);
-            self.lease_clock.set(lease, deadline);
+    pub(super) fn prolong(&mut self, lease: LeaseId, ttl_ms: u64, now: Time) {
+        if !self.is_ending(lease) {
+            let deadline = now + Duration::from_millis(ttl_ms);
+            self.set(lease, deadline);
         }
     }
 
-    /// A quorum has confirmed that we lead: the lease lives, if there is one.
-    pub(super) fn keep_alive(&mut self, lease: LeaseId) -> Answer {
-        let Some(grant) = self.store.grant_of(lease) else {
+    pub(super) fn status(&self, lease: LeaseId, store: &Store, now: Time) -> Answer {
+        let Some(held) = store.leases().get(lease) else {
             return Answer::NoSuchLease;
         };
-        let ttl = Duration::from_millis(grant.ttl_ms);
-        let must_run_out = self.split_brain.has_outdated_claims(&self.situation())
-            || self.ask_pair(|pair, node| pair.lacks_permit_for(ttl, node.raft, node.now));
-        // The lease's end is on its way into the log: whether it gets there is to be seen.
-        if self.lease_clock.term != Some(self.term())
-            || self.lease_clock.is_ending(lease)
-            || self.yields()
-            || (must_run_out && self.store.holds_claim(lease))
-        {
-            return Answer::Busy;
-        }
-        self.prolong(lease, grant.ttl_ms);
-        Answer::Granted(grant)
-    }
-
-    /// With lease reads, a new leader commits nothing until its predecessor's lease has ended. That wait would stop the
-    /// service of a machine whose standby has failed while it led. A sole voter knows all that will be committed, so it
-    /// renews a claim that its whole log keeps. It gives the claim its whole time again when it begins to count.
-    pub(super) fn renew_before_commit(&self, lease: LeaseId) -> Option<Answer> {
-        let waits = self.raft.as_ref()?.waits_as_sole_voter();
-        let is_frozen = || self.split_brain.has_cause_to_freeze(&self.situation());
-        if !waits || !self.store.holds_claim(lease) || is_frozen() {
-            return None;
-        }
-        let logged = self.situation().logged_state();
-        let grant = logged.grant_of(lease)?;
-        (logged.token_floor() == self.store.token_floor()).then_some(Answer::Granted(grant))
-    }
-
-    pub(super) fn lease_status(&self, lease: LeaseId) -> Answer {
-        let Some(held) = self.store.leases().get(lease) else {
-            return Answer::NoSuchLease;
-        };
-        let deadline = self.lease_clock.deadlines.get(&lease);
-        let remaining = deadline.map_or(Duration::ZERO, |at| at.since(self.now));
+        let deadline = self.deadlines.get(&lease);
+        let remaining = deadline.map_or(Duration::ZERO, |at| at.since(now));
         Answer::Lease(LeaseStatus {
             lease,
             ttl_ms: held.ttl_ms,
@@ -200,51 +163,57 @@ impl Replica {
         })
     }
 
-    /// Proposes the end of those whose time is over, unless the end of others is under way.
-    pub(crate) fn end_leases(&mut self) {
-        if self.lease_clock.term.is_none() || self.lease_clock.ending.is_some() {
-            return;
+    /// Takes the leases whose time is over. Returns `None` if there is nothing to end, or an end is under way.
+    pub(super) fn take_due(&mut self, store: &Store, now: Time) -> Option<BTreeSet<LeaseId>> {
+        if self.term.is_none() || self.ending.is_some() {
+            return None;
         }
-        let mut leases = self.lease_clock.due(self.store.leases(), self.now);
-        self.postpone_claims(&mut leases);
-        if !leases.is_empty() {
-            let write = Write::Expire(leases.iter().copied().collect());
-            let by = self.propose_own(write);
-            self.lease_clock.ending = Some(Ending { by, leases });
-        }
+        let due = self.due(store.leases(), now);
+        (!due.is_empty() || !self.postponed.is_empty()).then_some(due)
+    }
+
+    pub(super) fn on_expiry_proposed(&mut self, by: RequestNumber, leases: BTreeSet<LeaseId>) {
+        self.ending = Some(Ending { by, leases });
+    }
+
+    /// Whether the clock runs in this term, and the lease's end has not been proposed.
+    pub(super) fn may_prolong(&self, lease: LeaseId, term: Term) -> bool {
+        self.term == Some(term) && !self.is_ending(lease)
     }
 
     /// While claims are frozen they end only all together, so that no waiting one begins.
-    fn postpone_claims(&mut self, due: &mut BTreeSet<LeaseId>) {
-        if due.is_empty() && self.lease_clock.postponed.is_empty() {
-            return;
-        }
-        let (now, deadlines) = (self.now, &self.lease_clock.deadlines);
+    pub(super) fn postpone_claims(
+        &mut self,
+        due: &mut BTreeSet<LeaseId>,
+        store: &Store,
+        are_frozen: bool,
+        now: Time,
+    ) {
+        let deadlines = &self.deadlines;
         let is_alive = |lease| deadlines.get(&lease).is_some_and(|at| now < *at);
-        let must_wait =
-            self.are_claims_frozen() && self.store.claims().any(|claim| is_alive(claim.lease));
+        let must_wait = are_frozen && store.claims().any(|claim| is_alive(claim.lease));
         if must_wait {
-            let claims = due.extract_if(.., |lease| self.store.holds_claim(*lease));
-            return self.lease_clock.postponed.extend(claims);
+            let claims = due.extract_if(.., |lease| store.holds_claim(*lease));
+            return self.postponed.extend(claims);
         }
-        for lease in std::mem::take(&mut self.lease_clock.postponed) {
-            self.lease_clock.set(lease, now);
+        for lease in std::mem::take(&mut self.postponed) {
+            self.set(lease, now);
         }
     }
 
     /// A command of a leader was applied. While leases are ending, all that is applied is of this one's own term.
     pub(crate) fn on_own_applied(&mut self, number: RequestNumber) {
-        let ending = &mut self.lease_clock.ending;
+        let ending = &mut self.ending;
         ending.take_if(|ending| ending.by == number);
     }
 
     /// A command of our own did not get into the log.
-    pub(crate) fn on_expiry_refused(&mut self, number: RequestNumber) {
-        self.lease_clock.end_later(number, self.now + AGAIN);
+    pub(crate) fn on_expiry_refused(&mut self, number: RequestNumber, now: Time) {
+        self.end_later(number, now + AGAIN);
     }
 
-    pub(crate) fn leases_deadline(&self) -> Option<Time> {
-        let LeaseClock { order, ending, .. } = &self.lease_clock;
+    pub(crate) fn deadline(&self) -> Option<Time> {
+        let LeaseClock { order, ending, .. } = self;
         let first = order.first().filter(|_| ending.is_none());
         first.map(|(at, _)| *at)
     }

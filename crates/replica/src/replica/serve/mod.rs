@@ -8,6 +8,7 @@ pub(super) mod asked;
 mod confirmed_reads;
 pub(super) mod gathering;
 pub(super) mod lease_clock;
+mod leases;
 pub(super) mod room;
 pub(super) mod tasks;
 pub(super) mod tokens;
@@ -82,7 +83,12 @@ impl Replica {
             Operation::Write(_) if self.serving.waiting.contains_key(&(client, number)) => {
                 self.serving.waiting.insert((client, number), asked.origin);
             }
-            Operation::Write(write) => match self.fits(Some((client, number)), &write) {
+            Operation::Write(write) => match self.room.fits(
+                &self.store,
+                self.is_current(),
+                Some((client, number)),
+                &write,
+            ) {
                 Fits::Yes(bytes) => {
                     self.prepare_token(&write);
                     self.announce_keys(&write);
@@ -108,6 +114,43 @@ impl Replica {
             },
             read => self.read(asked, Read::Operation(read)),
         }
+    }
+
+    pub(super) fn has_state(&self) -> bool {
+        self.raft.is_some() && self.store.applied() > raft::Index(0)
+    }
+
+    /// Whether this node has applied an entry of the present term, and thus all that earlier leaders committed.
+    pub(super) fn is_current(&self) -> bool {
+        self.consensus.applied_term == self.term()
+    }
+
+    pub(super) fn watch_server(&mut self) -> watches::WatchServer<'_> {
+        watches::WatchServer {
+            has_state: self.has_state(),
+            watches: &mut self.watches,
+            store: &self.store,
+            endpoint: &mut self.endpoint,
+            effects: &mut self.effects,
+            witness: self.witness,
+            now: self.now,
+        }
+    }
+
+    /// Proposes a write that fits.
+    pub(super) fn propose_write(&mut self, command: raft::Command, bytes: usize) {
+        let write = (command.client, command.request);
+        self.room.promise(write, bytes);
+        self.consensus.proposals.push(command);
+    }
+
+    /// Proposes a write of the leader's own, and returns its request number.
+    pub(crate) fn propose_own(&mut self, write: Write) -> RequestNumber {
+        self.consensus.last_own = self.consensus.last_own.next();
+        self.consensus
+            .proposals
+            .push(command::own_command(self.consensus.last_own, write));
+        self.consensus.last_own
     }
 
     /// The answer to a request that this node does not take.
@@ -210,7 +253,9 @@ impl Replica {
         match read {
             Read::Operation(Operation::Members) => self.members_answer(),
             Read::KeepAlive(lease, _) => self.keep_alive(lease),
-            Read::Operation(Operation::Lease(lease)) => self.lease_status(lease),
+            Read::Operation(Operation::Lease(lease)) => {
+                self.lease_clock.status(lease, &self.store, self.now)
+            }
             Read::Operation(read) => self.store.read(&read),
             Read::Full(limit) => Answer::Full(limit),
         }

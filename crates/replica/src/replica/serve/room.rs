@@ -20,12 +20,12 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use raft::{ClientId, RequestNumber};
 
-use crate::replica::Replica;
 use crate::state::Action;
 use crate::state::pair::PAIR_OVERHEAD;
+use crate::state::store::Store;
 use crate::state::store::draft::SizeChange;
 use crate::trouble::Trouble;
-use crate::wire::{Write, command};
+use crate::wire::Write;
 
 /// How many digits a counter has at most, with its sign.
 const NUMBER: usize = 20;
@@ -57,7 +57,7 @@ pub(super) enum Fits {
 }
 
 impl Room {
-    fn promise(&mut self, write: (ClientId, RequestNumber), bytes: usize) {
+    pub(super) fn promise(&mut self, write: (ClientId, RequestNumber), bytes: usize) {
         if bytes > 0 {
             let before = self.promised.insert(write, bytes);
             self.total = self.total + bytes - before.unwrap_or(0);
@@ -75,26 +75,30 @@ impl Room {
         self.promised.clear();
         self.total = 0;
     }
-}
 
-impl Replica {
     /// Whether the state has room for a write, of which copies may have come before under the same number
     /// if it has one. What it says of no room is right if this node leads.
-    pub(super) fn fits(&self, number: Option<(ClientId, RequestNumber)>, write: &Write) -> Fits {
-        let bounds = self.store.bounds();
-        let (bytes, promised) = (self.store.bytes(), self.room.total);
+    pub(super) fn fits(
+        &self,
+        store: &Store,
+        is_current: bool,
+        number: Option<(ClientId, RequestNumber)>,
+        write: &Write,
+    ) -> Fits {
+        let bounds = store.bounds();
+        let (bytes, promised) = (store.bytes(), self.total);
         let most = most(write);
         if bytes + promised + most <= bounds.user_bytes() {
             return Fits::Yes(most);
         }
         // Else what earlier leaders committed may still be to come.
-        if self.roll_call.applied_term != self.term() {
+        if !is_current {
             return Fits::NotYet;
         }
-        if number.is_some_and(|(client, request)| self.store.remembers(client, request)) {
+        if number.is_some_and(|(client, request)| store.remembers(client, request)) {
             return Fits::Yes(0);
         }
-        let growth = self.store.growth(write);
+        let growth = store.growth(write);
         let limit = match growth {
             SizeChange { users: 1.., .. } => bounds.user_bytes(),
             SizeChange { .. } => bounds.state_bytes,
@@ -109,45 +113,25 @@ impl Replica {
     }
 
     /// Whether there is room to remember one more request, of so many bytes.
-    pub(super) fn fits_record(&self, bytes: usize) -> bool {
-        let bounds = self.store.bounds();
+    pub(super) fn fits_record(&self, store: &Store, bytes: usize) -> bool {
+        let bounds = store.bounds();
         let most = bounds.user_bytes().midpoint(bounds.state_bytes);
-        self.store.bytes() + self.room.total + bytes <= most
+        store.bytes() + self.total + bytes <= most
     }
 
-    /// Proposes a write that fits.
-    pub(super) fn propose_write(&mut self, command: raft::Command, bytes: usize) {
-        let write = (command.client, command.request);
-        self.room.promise(write, bytes);
-        self.consensus.proposals.push(command);
-    }
-
-    /// Proposes what the leader itself has to say; under which number.
-    pub(crate) fn propose_own(&mut self, write: Write) -> RequestNumber {
-        self.consensus.last_own = self.consensus.last_own.next();
-        self.consensus
-            .proposals
-            .push(command::own_command(self.consensus.last_own, write));
-        self.consensus.last_own
-    }
-
-    /// Follows how full the state is.
-    pub(crate) fn watch_room(&mut self) {
-        self.room.level = self.filled(self.room.level);
-    }
-
-    /// The step that the state has reached, or has not yet left.
-    fn filled(&self, level: Option<u8>) -> Option<u8> {
-        let (bytes, most) = (self.store.bytes(), self.store.bounds().user_bytes());
+    /// Records the fill level that the state has reached, or has not yet left.
+    pub(crate) fn update_level(&mut self, store: &Store) {
+        let level = self.level;
+        let (bytes, most) = (store.bytes(), store.bounds().user_bytes());
         let reached = |step: &u8| {
             let slack = if level >= Some(*step) { SLACK } else { 0 };
             100 * bytes >= usize::from(step - slack) * most && bytes > 0
         };
-        TOLD_AT.into_iter().rev().find(reached)
+        self.level = TOLD_AT.into_iter().rev().find(reached);
     }
 
     pub(crate) fn filling(&self) -> Option<Trouble> {
-        let percent = self.room.level?;
+        let percent = self.level?;
         Some(Trouble::Filling { percent })
     }
 }

@@ -38,8 +38,6 @@ const MAX_TASKS: usize = 4_096;
 /// The tasks under way.
 #[derive(Default)]
 pub(crate) struct Tasks {
-    /// Since when this node leads, while it does, or when it last began to.
-    pub(crate) leads_since: Time,
     tasks: BTreeMap<Token, Task>,
     confirming: BTreeMap<ReadId, Token>,
     /// Writes that are confirmed, in order, and when to propose them.
@@ -169,7 +167,7 @@ impl Replica {
             until,
         } = task;
         let leads = self.leads() && !self.witness && !self.yields();
-        let is_ours = since >= self.tasks.leads_since && self.now < until;
+        let is_ours = since >= self.consensus.leads_since && self.now < until;
         if !leads || !is_ours || self.tasks.tasks.len() >= MAX_TASKS {
             return self.task_ended(token, TaskEnd::NotLeader);
         }
@@ -334,8 +332,9 @@ impl Replica {
             return self.end_task(token, TaskEnd::Busy);
         }
         let records = write_id.map_or(0, |write_id| write_id.record_keys().count());
-        let is_known_again = records == 0 || self.fits_record(records * RECORD_BYTES);
-        let bytes = match self.fits(None, &write) {
+        let is_known_again =
+            records == 0 || self.room.fits_record(&self.store, records * RECORD_BYTES);
+        let bytes = match self.room.fits(&self.store, self.is_current(), None, &write) {
             Fits::Yes(bytes) if is_known_again => bytes,
             Fits::No(limit) => return self.end_task(token, TaskEnd::Full(limit)),
             // Records go after a minute.
@@ -384,7 +383,7 @@ impl Replica {
 
     /// The lease for so many more records; `None`: it is being granted.
     fn lease_for_records(&mut self, more: usize) -> Option<LeaseId> {
-        let (now, since) = (self.now, self.tasks.leads_since);
+        let (now, since) = (self.now, self.consensus.leads_since);
         let records = self.tasks.records.as_mut().filter(|it| it.since >= since);
         if let Some(lease) = records.and_then(|records| records.take(more, now)) {
             return Some(lease);

@@ -54,7 +54,7 @@ impl Replica {
     fn may_skip_revisions(&self) -> bool {
         let (term, index) = self.tokens.skipped;
         let is_under_way = term == self.term() && index > self.store.applied();
-        self.roll_call.applied_term == self.term() && !is_under_way
+        self.consensus.applied_term == self.term() && !is_under_way
     }
 
     fn skip_revisions(&mut self) {

@@ -48,7 +48,7 @@ impl Replica {
     /// Corrects the published start of this node's leadership after the wall clock was stepped.
     pub(crate) fn redate_leadership(&mut self) {
         if self.board.hint.led_since.0 == self.term() {
-            self.board.hint.led_since.1 = self.seconds(self.tasks.leads_since);
+            self.board.hint.led_since.1 = self.seconds(self.consensus.leads_since);
             self.board.hint.published = None;
         }
     }
@@ -109,7 +109,7 @@ impl Replica {
         if self.board.hint.led_since.0 == term {
             return;
         }
-        self.tasks.leads_since = self.now;
+        self.consensus.leads_since = self.now;
         self.board.hint.led_since = (term, self.seconds(self.now));
     }
 

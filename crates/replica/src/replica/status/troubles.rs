@@ -41,7 +41,7 @@ impl Replica {
             .chain(self.lobby.standing_trouble().cloned())
             .chain(self.conflict_troubles())
             .chain(self.cancelled_work())
-            .chain(self.filling())
+            .chain(self.room.filling())
             .chain(self.disk.troubles())
             .chain(self.board.config_problem.clone().map(Trouble::Config))
             .chain(self.pair_troubles().into_iter().flatten())

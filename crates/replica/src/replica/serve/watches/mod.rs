@@ -24,7 +24,7 @@ use raft::Time;
 use crate::channel::endpoint::Endpoint;
 use crate::client::requests::Token;
 use crate::name::Name;
-use crate::replica::{Effect, Replica};
+use crate::replica::interface::Effect;
 use crate::state::history::cost;
 use crate::state::store::Store;
 use crate::state::{Cursor, KeyRange, Watched};
@@ -100,6 +100,27 @@ struct Waiting {
 impl Watches {
     pub(crate) fn len(&self) -> usize {
         self.waiting.len()
+    }
+
+    pub(crate) fn deadline(&self, store: &Store, now: Time) -> Option<Time> {
+        let Watches {
+            timers,
+            callers,
+            clients,
+            places,
+            paused_until,
+            changes,
+            ..
+        } = self;
+        let portion = (!clients.is_empty() || !places.is_empty()).then_some(*paused_until);
+        let timer = timers.first().map(|(at, _)| *at);
+        let places = changes.places_due_at(store);
+        let places = places.filter(|_| !self.waiting.is_empty());
+        let callers = (!callers.is_empty()).then_some(now);
+        [callers, portion, timer, places]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     /// Notes the changes of an applied entry.
@@ -239,11 +260,19 @@ impl Waiting {
     }
 }
 
-impl Replica {
-    fn has_state(&self) -> bool {
-        self.raft.is_some() && self.store.applied() > raft::Index(0)
-    }
+/// The watches, with the parts of their node that they use.
+pub(crate) struct WatchServer<'a> {
+    pub(crate) watches: &'a mut Watches,
+    pub(crate) store: &'a Store,
+    pub(crate) endpoint: &'a mut Endpoint,
+    pub(crate) effects: &'a mut Vec<Effect>,
+    pub(crate) witness: bool,
+    /// Whether the node has applied any entry.
+    pub(crate) has_state: bool,
+    pub(crate) now: Time,
+}
 
+impl WatchServer<'_> {
     /// A caller of our own asks.
     pub(crate) fn watch(&mut self, token: Token, range: KeyRange, from: Cursor) {
         let watched = match () {
@@ -279,7 +308,7 @@ impl Replica {
             return self.watches.wake(&watcher);
         }
         if let Some(refusal) = self.refuse_watch(client, &watcher, &request) {
-            return tell(&mut self.endpoint, &watcher, request.from, refusal, false);
+            return tell(self.endpoint, &watcher, request.from, refusal, false);
         }
         let pushes = request.room.is_some();
         if !pushes {
@@ -292,7 +321,7 @@ impl Replica {
             && events.is_empty()
         {
             place = *next;
-            tell(&mut self.endpoint, &watcher, request.from, quiet, pushes);
+            tell(self.endpoint, &watcher, request.from, quiet, pushes);
         }
         let stream = Stream::new(&request, self.now);
         self.wait_for(watcher, request.range, place, until, Some(stream));
@@ -320,7 +349,7 @@ impl Replica {
         request: &WatchRequest,
     ) -> Option<Watched> {
         let fits = request.range.keys_fit(crate::wire::MAX_KEY);
-        if self.witness || !self.has_state() || !fits {
+        if self.witness || !self.has_state || !fits {
             return Some(Watched::Unavailable);
         }
         let waiting = &self.watches.waiting;
@@ -374,7 +403,7 @@ impl Replica {
     }
 
     /// Tells callers and clients the changes that they watch for.
-    pub(crate) fn serve_watches(&mut self) {
+    pub(crate) fn serve(&mut self) {
         if self.watches.waiting.is_empty() {
             // Watches that ended in the step in which they were woken still stand in the queues.
             self.watches.places.clear();
@@ -385,10 +414,10 @@ impl Replica {
             return;
         }
         // Before anything is applied there is no telling what was changed.
-        if !self.has_state() {
+        if !self.has_state {
             return;
         }
-        self.watches.look(&self.store, self.now);
+        self.watches.look(self.store, self.now);
         let mut copied = 0;
         while copied < COPIED
             && let Some(watcher) = self.watches.next(|watches| &mut watches.callers)
@@ -468,7 +497,7 @@ impl Replica {
                     if events.is_empty() {
                         waiting.is_caught_up = true;
                         if std::mem::take(&mut waiting.tells_place) {
-                            tell(&mut self.endpoint, watcher, from, watched, true);
+                            tell(self.endpoint, watcher, from, watched, true);
                             sent += 1;
                         }
                         break None;
@@ -481,35 +510,13 @@ impl Replica {
                 }
                 Watched::Unavailable | Watched::Refused(_) => break None,
             }
-            tell(&mut self.endpoint, watcher, from, watched, stream.pushes());
+            tell(self.endpoint, watcher, from, watched, stream.pushes());
             sent += 1;
         };
         let wakes = [opens_at, stream.again_at(), Some(waiting.until)];
         let wakes_at = wakes.into_iter().flatten().min();
         self.watches.wake_at(watcher, wakes_at.unwrap_or(now));
         sent
-    }
-
-    pub(crate) fn watches_deadline(&self) -> Option<Time> {
-        let Watches {
-            timers,
-            callers,
-            clients,
-            places,
-            paused_until,
-            changes,
-            ..
-        } = &self.watches;
-        let portion = (!clients.is_empty() || !places.is_empty()).then_some(*paused_until);
-        let timer = timers.first().map(|(at, _)| *at);
-        let places = changes.places_due_at(&self.store);
-        let places = places.filter(|_| !self.watches.waiting.is_empty());
-        let callers = (!callers.is_empty()).then_some(self.now);
-        let next = [callers, portion, timer, places]
-            .into_iter()
-            .flatten()
-            .min();
-        next.filter(|_| self.has_state())
     }
 }
 
