@@ -12,66 +12,47 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
-use mqtt::{DisconnectReason, PublishError, Qos};
+use futures_util::FutureExt;
 use raft::Time;
 use replica::{
     Availability, Backlog, Bequest, Done, Effect, Environment, Event, FrameError, Input, KeyRing,
-    LeaderTask, Link, Metric, Name, PairEvent, Publish, Refused, Replica, RequestError, Session,
-    SessionPlan, StopReason, Token, Trouble,
+    LeaderTask, Link, Name, PairEvent, Publish, Refused, Replica, RequestError, SessionPlan,
+    StopReason, Token, Trouble,
 };
 use tokio::sync::{mpsc, oneshot};
+use tokio::task::{JoinHandle, spawn_blocking};
 
-use crate::brokers::flag_topics::FlagTopics;
-use crate::brokers::links::{self, Links, Reached};
 use crate::clock;
 use crate::direct::paths::DirectPaths;
 use crate::error::{Error, Result};
 use crate::handle::leadership::FINISH_TIMEOUT;
 use crate::handle::shared::{Leases, Shared};
-use crate::handle::status::{Broker, Status};
 use crate::integrations::Integrations;
-use crate::integrations::leader_topic::{self, LeaderTopic};
-use crate::integrations::mqtt_api::own_session::OwnSession;
 use crate::log::once::LoggedOnce;
-use crate::log::outage::Contact;
-use crate::log::{self, Claim, ClusterLog, Log, Seen};
-use crate::metrics::{BrokerMetrics, CommitTimer, Metrics};
+use crate::log::{self, ClusterLog, Log, Seen};
+use crate::metrics::{CommitTimer, Metrics};
+use crate::runtime::broker_sessions::{self, BrokerSessions};
 use crate::runtime::fence::Fence;
 use crate::runtime::from_clients::FromClients;
 use crate::runtime::side_files::SideFile;
+use crate::runtime::status_publisher::{StatusPublisher, View};
+use crate::runtime::system_state;
 use crate::runtime::writer::{Writer, Written};
-use crate::state::agreed::AgreedMembers;
 use crate::state::command::{Ask, Command, TaskEnds};
 use crate::state::watchers::Watchers;
-use crate::terms::in_own_terms;
 
 /// How many inputs are taken in one step: bounds how long a burst delays the first answer.
 const MAX_INPUTS: usize = 256;
 
-/// How old the shown state of the log may be.
-const SHOW_INTERVAL: Duration = Duration::from_millis(100);
-
-/// The least time between two updates of the list of online nodes, for each node in it: a longer list costs more.
-const SHOW_EACH: Duration = Duration::from_micros(100);
-
 /// With so many answers waiting for the broker, one that has gone over a direct path is not sent there as well.
 const BROKER_BEHIND: usize = 8;
 
-/// How often it is told that another client has the node's client id.
-const CONTEST_TOLD: Duration = Duration::from_secs(600);
-
 pub(crate) struct Driver {
     pub(crate) replica: Replica,
-    pub(crate) links: Links,
-    /// The brokers' addresses, and the text of them that was last written to the data directory.
-    pub(crate) addresses: (mqtt::AddressCache, String),
+    pub(crate) sessions: BrokerSessions,
     pub(crate) direct: Option<DirectPaths>,
-    /// By the place of their broker, where they may have to carry requests and the mirror; else empty.
-    pub(crate) own_sessions: Vec<Arc<OwnSession>>,
-    /// The brokers, as their users write them.
-    pub(crate) urls: Vec<String>,
     pub(crate) writer: Writer,
     pub(crate) written: mpsc::UnboundedReceiver<Written>,
     pub(crate) fence: Option<Fence>,
@@ -131,23 +112,11 @@ pub(crate) struct DriverState {
     watchers: Watchers,
     tasks: BTreeMap<Token, (Token, TaskEnds)>,
     last_token: u64,
-    reached: Reached,
-    /// The node has been connected to a broker since it started.
-    was_connected: bool,
     logged_warnings: LoggedOnce,
-    logged_errors: LoggedOnce,
     commit_timer: CommitTimer,
     /// The last known leader, for the count of changes.
     last_leader: Option<String>,
-    /// The log state of the sessions with each broker.
-    contacts: BTreeMap<Link, Contact>,
-    leader_topic: LeaderTopic,
-    /// The term that the node leads.
-    led_term: Option<raft::Term>,
-    /// Brokers where another client has our client id, and when that was last told.
-    contested: BTreeMap<Link, Time>,
-    /// Something changed that a watcher of the status waits for.
-    changed: bool,
+    publisher: StatusPublisher,
     /// When the present step was due at the latest.
     wake_at: Option<Time>,
     /// The last turn did not wait, since its deadline had passed: never two in a row, so that a deadline that
@@ -155,14 +124,9 @@ pub(crate) struct DriverState {
     was_due: bool,
     /// The keys have changed to these, so the sessions to come need a new plan.
     new_keys: Option<KeyRing>,
-    is_leader: bool,
-    shown_at: Time,
-    /// When the list of online nodes may be updated again.
-    nodes_at: Time,
-    /// The list has changed, and is to be updated then.
-    nodes_late: bool,
-    flags: FlagTopics,
     stopping: bool,
+    /// Asks the init system whether the machine is shutting down. The node leaves once it knows.
+    init_query: Option<JoinHandle<bool>>,
     /// A shutdown waits until this time for work to finish. It stays set afterwards, so that no work begins again.
     finish_by: Option<Time>,
     /// The node's cluster has ended in favour of this node's.
@@ -173,15 +137,6 @@ pub(crate) struct DriverState {
     abandoned: bool,
     /// The lead is being handed over: code that acts on the lease is to stop.
     relinquishing: bool,
-}
-
-impl DriverState {
-    pub(crate) fn new(topic_root: &str) -> DriverState {
-        DriverState {
-            flags: FlagTopics::new(topic_root),
-            ..DriverState::default()
-        }
-    }
 }
 
 impl Driver {
@@ -196,6 +151,9 @@ impl Driver {
             }
         };
         self.close(&result).await;
+        // Dropping the writer waits for the disk.
+        let writer = self.writer;
+        let _ = spawn_blocking(move || drop(writer)).await;
         // Told to stop, it does; its cluster ends when it is started again.
         let successor = self
             .state
@@ -232,7 +190,7 @@ impl Driver {
         }
         if let Some(direct) = &mut self.direct {
             // First, so that the handshakes of this step have the new addresses.
-            inputs.splice(..0, direct.changes(self.links.round_trip()));
+            inputs.splice(..0, direct.changes(self.sessions.links.round_trip()));
         }
         let effects = self.replica.step(inputs, self.environment(now));
         if let Some(direct) = &mut self.direct {
@@ -255,7 +213,7 @@ impl Driver {
             }
             self.log.info("cluster keys changed");
         }
-        self.repeat_as_leader();
+        self.sessions.repeat_as_leader(&self.replica);
         // Counted before the pending requests fail, so that their callers know to ask again.
         let retires = |effect| matches!(effect, &Effect::Event(Event::Retired(_)));
         if !self.state.stopping && effects.iter().any(retires) {
@@ -271,14 +229,17 @@ impl Driver {
         let integrations = self.integrations.step(
             &self.replica,
             &mut self.state.inputs,
-            &self.links,
+            &self.sessions.links,
             &self.shared,
             &self.log,
             self.state.stopping,
         );
-        self.state.changed |= integrations;
+        if integrations {
+            self.state.publisher.mark_changed();
+        }
         self.relinquish();
-        self.show();
+        let (publisher, mut view) = self.publisher();
+        publisher.publish(&mut view);
         if !self.state.polled_by.is_empty() && !self.replica.is_polling() {
             let facts = service::ClusterFacts::of_node(&self.replica);
             for caller in self.state.polled_by.drain(..) {
@@ -313,14 +274,25 @@ impl Driver {
         self.shared.work().history.on_stopping();
         self.follow_work();
         self.state.stopping = true;
-        if self.replica.heeds_system_state() && crate::runtime::system_state::is_stopping() {
+        if self.replica.heeds_system_state() {
+            self.state
+                .init_query
+                .get_or_insert_with(|| spawn_blocking(system_state::is_stopping));
+        } else {
+            self.leave(false);
+        }
+    }
+
+    fn leave(&mut self, is_system_stopping: bool) {
+        self.state.init_query = None;
+        if is_system_stopping {
             self.state.inputs.push(Input::SystemStopping);
         }
         self.state.inputs.push(Input::Leave);
     }
 
     fn environment(&self, now: Time) -> Environment {
-        let (messages, bytes) = self.links.backlog();
+        let (messages, bytes) = self.sessions.links.backlog();
         Environment {
             now,
             wall_clock: SystemTime::UNIX_EPOCH.elapsed().ok(),
@@ -340,7 +312,7 @@ impl Driver {
             return;
         }
         self.state.inputs.push(Input::SetAvailability(availability));
-        self.state.changed = true;
+        self.state.publisher.mark_changed();
         let log = &self.log;
         match availability {
             Availability::Ready => log.info("this node is a candidate for leader again"),
@@ -386,7 +358,7 @@ impl Driver {
         let abandoned = self.state.abandoned;
         let timer = clock::wait_until(wake_at);
         tokio::select! {
-            event = self.links.next() => self.take_event(event),
+            event = self.sessions.links.next() => self.take_event(event),
             Some(input) = next_direct(self.direct.as_mut()) => {
                 self.take_direct(input);
                 Ok(())
@@ -405,6 +377,10 @@ impl Driver {
             Some(outcome) = Fence::ended(self.fence.as_mut()) => {
                 self.state.inputs.push(Input::Fenced(outcome.is_ok()));
                 self.cluster_log.fenced(outcome, clock::now());
+                Ok(())
+            }
+            Some(answer) = init_answer(&mut self.state.init_query) => {
+                self.leave(answer);
                 Ok(())
             }
             () = self.shared.let_go(), if relinquishing => {
@@ -432,7 +408,7 @@ impl Driver {
         let now = clock::now();
         let lease = self.replica.lease().map(|lease| [lease.from, lease.until]);
         let edges = lease.into_iter().flatten().filter(|edge| *edge > now);
-        let late = self.state.nodes_late.then_some(self.state.nodes_at);
+        let late = self.state.publisher.deadline();
         let own = [
             self.replica.next_deadline(),
             self.integrations.next_deadline(),
@@ -445,6 +421,9 @@ impl Driver {
 
     /// Takes whatever else is there already.
     fn gather(&mut self) -> Result<()> {
+        if let Some(Some(answer)) = init_answer(&mut self.state.init_query).now_or_never() {
+            self.leave(answer);
+        }
         while self.state.inputs.len() < MAX_INPUTS {
             if let Ok(written) = self.written.try_recv() {
                 self.take_written(Some(written))?;
@@ -462,7 +441,7 @@ impl Driver {
     /// was none.
     fn gather_from_links(&mut self) -> Result<bool> {
         let direct = self.direct.as_mut().and_then(DirectPaths::try_next);
-        let event = self.links.try_next();
+        let event = self.sessions.links.try_next();
         let found = direct.is_some() || event.is_some();
         if let Some(input) = direct {
             self.take_direct(input);
@@ -473,9 +452,9 @@ impl Driver {
         Ok(found)
     }
 
-    /// Whether the node reaches neither a broker nor another node, and cannot work without them.
     fn is_cut_off(&self) -> bool {
-        self.state.reached.is_empty() && !self.has_direct_path() && !self.replica.may_work_offline()
+        self.sessions
+            .is_cut_off(&self.replica, self.has_direct_path())
     }
 
     fn has_direct_path(&self) -> bool {
@@ -485,7 +464,9 @@ impl Driver {
     // What came in.
 
     fn take_direct(&mut self, input: Input) {
-        self.state.changed |= !matches!(input, Input::Received { .. });
+        if !matches!(input, Input::Received { .. }) {
+            self.state.publisher.mark_changed();
+        }
         if matches!(input, Input::Disconnected(_)) && self.is_cut_off() {
             self.cluster_log.cut_off();
             self.log.error("neither a broker nor a direct path is left: until it is connected, this node cannot write, and leads no longer than its lease");
@@ -508,201 +489,20 @@ impl Driver {
     }
 
     fn take_event(&mut self, event: Option<(Link, mqtt::Event)>) -> Result<()> {
-        let Some((link, event)) = event else {
-            return Err(Error::Closed);
+        let (link, event) = event.ok_or(Error::Closed)?;
+        let mut node = broker_sessions::Node {
+            has_direct_path: self.has_direct_path(),
+            replica: &self.replica,
+            inputs: &mut self.state.inputs,
+            integrations: &mut self.integrations,
+            cluster_log: &mut self.cluster_log,
+            publisher: &mut self.state.publisher,
+            writer: &self.writer,
         };
-        let event = match self.own_sessions.get(link.place()) {
-            Some(session) => session.take(event),
-            None => Some(event),
-        };
-        let Some(event) = event else {
-            return Ok(());
-        };
-        match event {
-            mqtt::Event::Connected { epoch } => {
-                self.on_packet_limit();
-                self.state.reached.connected(link);
-                self.locate_broker(link);
-                self.state.was_connected = true;
-                self.state.changed = true;
-                let is_news = self.state.contacts.entry(link).or_default().connected();
-                self.integrations.on_connected();
-                if is_news && !self.is_contested(link) {
-                    let broker = self.broker(link);
-                    self.log.info(&format!("connected to {broker}"));
-                }
-                let session = Session {
-                    link,
-                    epoch: epoch.0,
-                };
-                self.state.inputs.push(Input::Connected(session));
-            }
-            mqtt::Event::FilesUnusable { detail } => self.log.warn(&format!(
-                "{detail}; what was read from the files before stays in use"
-            )),
-            mqtt::Event::NothingRetained { .. } => {
-                let broker = self.broker(link);
-                self.tell_once(format!(
-                    "{broker} does not retain messages: the cluster works, but other MQTT clients see the leader, \
-                     the nodes and mirrored keys only when they change"
-                ));
-            }
-            mqtt::Event::Message(message) if self.integrations.on_message(&message) => {}
-            mqtt::Event::Message(message) => {
-                self.state.flags.on_message(&message.topic);
-                let is_new = !self.replica.is_formed()
-                    && self.shared.clusters_left.load(Ordering::Relaxed) == 0;
-                if is_new && leader_topic::lists_keys_on(&message, &self.log.node) {
-                    self.tell_once(leader_topic::KEYS_ARE_GONE.to_owned());
-                }
-                let mqtt::Incoming {
-                    topic,
-                    payload,
-                    retained,
-                    ..
-                } = message;
-                self.take_input(Input::Received {
-                    over: link,
-                    topic,
-                    payload,
-                    retained,
-                });
-            }
-            mqtt::Event::Disconnected { reason, .. } => {
-                return self.on_disconnected(link, reason);
-            }
-            mqtt::Event::PacketLimit { max, source } => {
-                self.on_packet_limit();
-                if let Some(why) = links::told_limit(max, source) {
-                    let broker = self.broker(link);
-                    self.tell_once(format!("{broker} {why}"));
-                }
-            }
-            mqtt::Event::PublishRefused { topic, answer } => {
-                let fault = log::refused(&self.broker(link), &topic, &answer);
-                if let Some(fault) = fault {
-                    self.tell_once(fault);
-                    let forbidden = Input::Forbidden(link, topic.to_string());
-                    self.state.inputs.push(forbidden);
-                }
-            }
-            _ => {}
+        if let Some(received) = self.sessions.on_event(link, event, &mut node)? {
+            self.take_input(received);
         }
         Ok(())
-    }
-
-    /// Tells the node where a new session has found its broker, and stores that for a start without a name server.
-    fn locate_broker(&mut self, link: Link) {
-        let Some((_, session)) = self.links.publishers().find(|(its, _)| *its == link) else {
-            return;
-        };
-
-        let url = self.urls.get(link.place()).map_or("", String::as_str);
-        let addresses = session.broker_addresses().into_iter();
-        let addresses = addresses.map(|address| format!("{url} {address}"));
-        self.state.inputs.push(Input::BrokerFound {
-            link,
-            addresses: addresses.collect(),
-            is_local: session.is_broker_local(),
-        });
-        let text = self.addresses.0.to_text();
-        if text != self.addresses.1 {
-            self.writer.replace(SideFile::Brokers, text.clone().into());
-            self.addresses.1 = text;
-        }
-    }
-
-    fn on_packet_limit(&mut self) {
-        let limit = self.links.max_packet();
-        self.state.inputs.extend(limit.map(Input::PacketLimit));
-    }
-
-    fn on_disconnected(&mut self, link: Link, reason: DisconnectReason) -> Result<()> {
-        self.state.changed = true;
-        let for_good = reason.is_permanent();
-        let refusal = (!reason.is_broker_away()).then(|| reason.to_string());
-        self.state.inputs.push(Input::BrokerFailed(link, refusal));
-        // The others may take more.
-        self.on_packet_limit();
-        if let Some(warning) = self.state.flags.on_disconnected(clock::now()) {
-            self.log.warn(&warning);
-            // It may have taken the blame for those sessions.
-            self.state.leader_topic = LeaderTopic::default();
-        }
-        if let Some(topic) = self.state.leader_topic.on_disconnected(link, &reason) {
-            let broker = self.broker(link);
-            self.tell_once(format!(
-                "{broker} ends the session of this node for a message on {topic}: it publishes there no more, and other \
-                 MQTT clients do not see that it leads. Let this user write {topic}, then restart the node"
-            ));
-        }
-        if let Some(topic) = self.integrations.services.on_disconnected(link, &reason) {
-            let broker = self.broker(link);
-            self.tell_once(format!(
-                "{broker} ends the session of this node for a message on {topic}: it publishes there no more, and other \
-                 MQTT clients do not see where services run. Let this user write {topic}, then restart the node"
-            ));
-        }
-        let mut meaning = "";
-        // Also where there was no session: a node that may found a cluster then listens for longer before it does.
-        self.state.inputs.push(Input::Disconnected(link));
-        if self.state.reached.disconnected(link, for_good) && self.state.reached.is_empty() {
-            self.integrations.on_disconnected();
-            meaning = match self.has_direct_path() {
-                true => "; this node goes on over its direct paths",
-                false => "; this node goes on alone for as long as that is safe",
-            };
-            if self.is_cut_off() {
-                self.cluster_log.cut_off();
-                meaning = "; until it is connected, this node cannot write, and leads no longer than its lease";
-            }
-        }
-        let session = self.own_sessions.get(link.place());
-        let is_excused = session.is_some_and(|session| session.is_excused(&reason));
-        let is_known = reason.is_contest() && self.is_contested(link);
-        // A member was let in before: what is wrong now may only have started later than the node.
-        let gives_up = !self.replica.is_formed() && self.state.reached.is_hopeless(self.urls.len());
-        // Of a single broker the end of the node says the same.
-        let is_last_word = gives_up && self.urls.len() == 1;
-        let is_told = is_excused || is_known || is_last_word;
-        let told = (!is_told).then(|| reason.to_string());
-        let contact = self.state.contacts.entry(link).or_default();
-        let fault = contact.lost(told.as_deref());
-        if let Some(fault) = fault {
-            match reason.is_contest() {
-                true => self.state.contested.insert(link, clock::now()),
-                false => self.state.contested.remove(&link),
-            };
-            let broker = match self.urls.len() {
-                1 => String::new(),
-                _ => format!("{}: ", self.broker(link)),
-            };
-            let next = if gives_up { "" } else { "; retrying" };
-            let message = format!("{broker}{fault}{meaning}{next}");
-            match self.state.was_connected && self.is_cut_off() {
-                true => self.log.error(&message),
-                // A node that starts before its broker waits for it.
-                false => self.log.warn(&message),
-            }
-        }
-        match gives_up {
-            true => Err(Error::Connect(reason)),
-            false => Ok(()),
-        }
-    }
-
-    /// Whether it was told of late that another client has our client id there: sessions come and go then,
-    /// and a line for each would fill the log.
-    fn is_contested(&self, link: Link) -> bool {
-        let told = self.state.contested.get(&link);
-        told.is_some_and(|told| clock::now().since(*told) < CONTEST_TOLD)
-    }
-
-    fn broker(&self, link: Link) -> String {
-        match self.urls.as_slice() {
-            [_] => "the broker".to_owned(),
-            urls => urls.get(link.place()).cloned().unwrap_or_default(),
-        }
     }
 
     fn take_written(&mut self, written: Option<Written>) -> Result<()> {
@@ -711,7 +511,7 @@ impl Driver {
             Some(Written::Formation) => self.state.inputs.push(Input::FormationSaved),
             Some(Written::Side(file, written)) => {
                 if let Err(error) = &written {
-                    self.tell_once(format!(
+                    self.warn_once(format!(
                         "{error}; after a restart this node may have to wait"
                     ));
                 }
@@ -779,12 +579,12 @@ impl Driver {
                 Input::Poll
             }
             Command::SetMetric(metric) => {
-                self.state.changed = true;
+                self.state.publisher.mark_changed();
                 self.shared.on_metric(metric);
                 Input::SetMetric(metric)
             }
             Command::SetTags(tags) => {
-                self.state.changed = true;
+                self.state.publisher.mark_changed();
                 self.shared.on_tags(tags.clone());
                 Input::SetTags(tags)
             }
@@ -818,7 +618,7 @@ impl Driver {
                     published = true;
                 }
                 Effect::PublishOver(_, Publish { topic, .. }) | Effect::Read(topic)
-                    if !self.state.flags.admit(&topic, clock::now()) => {}
+                    if !self.sessions.flags.admit(&topic, clock::now()) => {}
                 Effect::PublishOver(link, publish) => self.publish(Some(link), publish),
                 Effect::Persist(persist) => writes.push(persist),
                 Effect::SaveFormation(record) => {
@@ -826,7 +626,7 @@ impl Driver {
                     self.writer.save_formation(record);
                 }
                 Effect::SavePairNotes(notes) => self.writer.replace(SideFile::Pair, notes),
-                Effect::Read(topic) => self.links.subscribe(&topic),
+                Effect::Read(topic) => self.sessions.links.subscribe(&topic),
                 Effect::Fence(peer, delay) => {
                     self.cluster_log.fencing(peer.as_str(), clock::now());
                     self.fence
@@ -861,18 +661,6 @@ impl Driver {
         Ok(())
     }
 
-    /// What a leader retains is sent again only while it holds a lease of the term in which it said it. What a node says
-    /// without leading is sent once.
-    fn repeat_as_leader(&mut self) {
-        let led = (self.replica.role() == Some(raft::Role::Leader)).then(|| self.replica.term());
-        if std::mem::replace(&mut self.state.led_term, led) != led {
-            let shared = Arc::clone(&self.shared);
-            let is_of_term = move |lease: raft::Lease| Some(lease.epoch.term) == led;
-            self.links
-                .repeat_while(move || shared.current_lease().is_some_and(is_of_term));
-        }
-    }
-
     /// In one session, or in all that are up.
     fn publish(&mut self, over: Option<Link>, publish: Publish) {
         let direct = self
@@ -883,45 +671,10 @@ impl Driver {
         // A broker that hangs must not slow the answers to clients that do not need it.
         let spares_broker = went_directly
             && replica::is_for_client(&publish.topic)
-            && self.links.backlog().0 >= BROKER_BEHIND;
-        let has_no_broker = self.state.reached.is_empty() && !self.is_cut_off();
+            && self.sessions.links.backlog().0 >= BROKER_BEHIND;
+        let has_no_broker = self.sessions.are_all_down() && !self.is_cut_off();
         if !(over.is_some_and(Link::is_direct) || spares_broker || has_no_broker) {
-            self.publish_at_brokers(over, publish);
-        }
-    }
-
-    fn publish_at_brokers(&mut self, over: Option<Link>, publish: Publish) {
-        let Publish {
-            topic,
-            payload,
-            retain,
-        } = publish;
-        // Frames may be lost, consensus repairs that; a status is to arrive.
-        let qos = if retain {
-            Qos::AtLeastOnce
-        } else {
-            Qos::AtMostOnce
-        };
-        let published = match over {
-            Some(link) => self.links.publish_over(link, topic, payload, qos, retain),
-            // However many clients ask, consensus does not wait behind the answers.
-            None if replica::is_for_client(&topic) => {
-                self.links.publish_in_background(topic, &payload)
-            }
-            // Only the topic `leader` is retained and the same for all brokers.
-            None if retain => self
-                .state
-                .leader_topic
-                .publish(&self.links, &topic, &payload),
-            None => self.links.publish(topic, &payload, qos, retain),
-        };
-        if let Err(error) = published {
-            // Sent again it would fail again.
-            if let PublishError::TooLarge { .. } = error {
-                self.tell_error_once(format!("message not sent, other nodes need it: {error}; raise the broker's packet limit (Mosquitto: max_packet_size)"));
-            }
-            self.shared
-                .count_rejection(format!("not published: {error}"));
+            self.sessions.publish(over, publish);
         }
     }
 
@@ -933,28 +686,28 @@ impl Driver {
         }
         match event {
             Event::StatusChanged => {
-                self.state.changed = true;
+                self.state.publisher.mark_changed();
                 self.integrations.on_node_changed();
                 let seen = self.seen();
                 self.count_leader(&seen);
                 self.cluster_log.status(seen, clock::now());
             }
             Event::Presence(_) => {
-                self.state.changed = true;
+                self.state.publisher.mark_changed();
                 self.integrations.on_presence();
             }
-            Event::Agreed => self.state.changed = true,
+            Event::Agreed => self.state.publisher.mark_changed(),
             Event::Refused { topic, reason } => {
                 self.shared.count_rejection(reason.to_string());
                 // Such nodes meet other clusters in the normal course of things.
                 let is_foreign = reason == Refused::Frame(FrameError::ForeignCluster);
                 if !(is_foreign && self.cluster_log.refounds) {
-                    self.tell_once(format!("ignored a message on {topic}: {reason}"));
+                    self.warn_once(format!("ignored a message on {topic}: {reason}"));
                 }
             }
             Event::Rejected { from, reason } => {
                 self.shared.count_rejection(format!("{reason:?}"));
-                self.tell_once(log::rejected(&from, &reason));
+                self.warn_once(log::rejected(&from, &reason));
             }
             Event::Relinquish => self.state.relinquishing = true,
             Event::Stop(reason) => return Err(Error::Stopped(reason)),
@@ -964,7 +717,7 @@ impl Driver {
             }
             Event::Retired(other) => self.state.successor = Some(other),
             event @ (Event::Joined { .. } | Event::Trouble(_) | Event::TroubleEnded(_)) => {
-                self.state.changed = true;
+                self.state.publisher.mark_changed();
                 self.cluster_log.gives_votes = self.replica.grows();
                 self.cluster_log.has_tiebreaker = self.replica.tiebreaker().is_some();
                 self.integrations.on_node_changed();
@@ -992,104 +745,27 @@ impl Driver {
         }
     }
 
-    /// Logs that the claim to be the only leader began or ended.
-    fn log_claim(&mut self, now: Time) {
-        let claim = match self.shared.current_lease() {
-            Some(lease) => Claim::Held(lease.epoch.token().0),
-            None if self.state.stopping || self.state.finish_by.is_some() => Claim::Stopping,
-            None if self.is_cut_off() => Claim::CutOff,
-            None => Claim::Ended,
-        };
-        self.cluster_log.claim(&claim, now);
-    }
-
-    fn tell_error_once(&mut self, what: String) {
-        if self.state.logged_errors.is_new(&what) {
-            self.log.error(&what);
-        }
-    }
-
     /// Logs each message once; repetitions are only counted.
-    fn tell_once(&mut self, what: String) {
+    fn warn_once(&mut self, what: String) {
         if self.state.logged_warnings.is_new(&what) {
             self.log.warn(&what);
         }
     }
 
-    // What can be seen from outside.
-
-    /// Shows what changed: roles and the like at once, how far the log has come now and then.
-    fn show(&mut self) {
-        let is_leader = self.shared.current_lease().is_some();
-        let now = clock::now();
-        self.cluster_log.time(!self.is_cut_off(), now);
-        if self.state.is_leader != is_leader {
-            self.log_claim(now);
-            self.integrations.on_node_changed();
-        }
-        let is_news = std::mem::take(&mut self.state.changed) || self.state.is_leader != is_leader;
-        let stale = now.since(self.state.shown_at) >= SHOW_INTERVAL;
-        self.state.nodes_late |= is_news;
-        if (self.state.nodes_late || stale) && now >= self.state.nodes_at {
-            self.show_nodes(now);
-        }
-        if !is_news && !stale {
-            return;
-        }
-        self.state.is_leader = is_leader;
-        self.state.shown_at = now;
-        let status = self.status();
-        self.cluster_log
-            .report_unrepaired(status.trouble.as_deref(), now);
-        self.shared.status.send_if_modified(|shown| {
-            let changed = *shown != status;
-            *shown = status;
-            changed
-        });
-    }
-
-    fn show_nodes(&mut self, now: Time) {
-        self.state.nodes_late = false;
-        let mut nodes = self.replica.active_nodes();
-        let each = u32::try_from(nodes.len()).unwrap_or(u32::MAX);
-        self.state.nodes_at = now + SHOW_EACH.saturating_mul(each);
-        match nodes.iter().position(|it| it.name == *self.replica.name()) {
-            Some(index) => {
-                let own = nodes.remove(index);
-                self.shared.online.set(
-                    own,
-                    nodes.into_iter().chain(self.integrations.active_nodes()),
-                );
-            }
-            None if self.is_cut_off() && !self.state.contacts.is_empty() => {
-                self.shared.online.disconnect()
-            }
-            // The node is starting, or moving to another cluster.
-            None => {}
-        }
-        let agreed = self.replica.agreed();
-        self.shared.set_agreed(AgreedMembers {
-            revision: agreed.revision(),
-            nodes: agreed.nodes().cloned().collect(),
-        });
-    }
-
-    fn brokers(&self) -> Vec<Broker> {
-        let broker = |(place, url): (usize, &String)| Broker {
-            url: url.clone(),
-            connected: Link::new(place).is_some_and(|link| self.state.reached.is_up(link)),
+    fn publisher(&mut self) -> (&mut StatusPublisher, View<'_>) {
+        let view = View {
+            is_cut_off: self.is_cut_off(),
+            is_stopping: self.state.stopping || self.state.finish_by.is_some(),
+            replica: &self.replica,
+            sessions: &self.sessions,
+            shared: &self.shared,
+            integrations: &mut self.integrations,
+            cluster_log: &mut self.cluster_log,
         };
-        self.urls.iter().enumerate().map(broker).collect()
+        (&mut self.state.publisher, view)
     }
 
     fn metrics(&self) -> Metrics {
-        let publishers = self.links.publishers();
-        let brokers = publishers.map(|(link, publisher)| BrokerMetrics {
-            url: self.urls.get(link.place()).cloned().unwrap_or_default(),
-            connected: self.state.reached.is_up(link),
-            round_trip: publisher.round_trip(),
-            waiting_messages: publisher.queued(),
-        });
         let (counters, load) = (&self.shared.counters, &self.writer.load);
         Metrics {
             leader_changes: counters.leader_changes.load(Ordering::Relaxed),
@@ -1099,35 +775,7 @@ impl Driver {
             sizes: self.replica.sizes(),
             waiting_commands: self.commands.len(),
             waiting_writes: load.waiting.load(Ordering::Relaxed),
-            brokers: brokers.collect(),
-        }
-    }
-
-    fn status(&self) -> Status {
-        let status = self.replica.status();
-        let missing = self.replica.missing_voters();
-        let legacy = self
-            .integrations
-            .legacy_status(self.shared.status.borrow().legacy.as_ref());
-        Status {
-            connected: !self.is_cut_off(),
-            brokers: self.brokers(),
-            role: self.replica.role(),
-            witness: self.replica.is_witness(),
-            term: status.term,
-            leader: status.leader,
-            metric: self.replica.metric().value(),
-            leader_metric: self.replica.leader_metric().map(Metric::value),
-            is_leader: self.shared.current_lease().is_some(),
-            last_index: status.last_index,
-            commit_index: status.commit_index,
-            applied_index: status.applied_index,
-            applied_digest: status.applied_digest,
-            voters: status.voters,
-            pair: self.replica.pair_status(),
-            missing_voters: missing.iter().map(|name| name.to_string()).collect(),
-            trouble: status.trouble.as_deref().map(in_own_terms),
-            legacy,
+            brokers: self.sessions.metrics(),
         }
     }
 
@@ -1150,11 +798,14 @@ impl Driver {
         if let Some(direct) = self.direct.take() {
             direct.close().await;
         }
-        self.links.disconnect().await;
-        self.state.reached = Reached::default();
-        let status = self.status();
+        self.sessions.disconnect().await;
+        let status = self.publisher().1.status();
         self.shared.status.send_replace(status);
     }
+}
+
+async fn init_answer(query: &mut Option<JoinHandle<bool>>) -> Option<bool> {
+    Some(query.as_mut()?.await.unwrap_or(false))
 }
 
 async fn next_direct(direct: Option<&mut DirectPaths>) -> Option<Input> {

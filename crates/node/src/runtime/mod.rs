@@ -2,9 +2,11 @@
 //!
 //! The `replica` crate holds a node's logic, and performs no I/O. This module connects it to the network, the clock and
 //! the disk. `start.rs` checks the settings and opens the data directory, `driver.rs` is the event loop, and
-//! `writer.rs` writes to disk on a separate thread.
+//! `writer.rs` writes to disk on a separate thread. The loop leaves the brokers to `broker_sessions.rs`, and
+//! what the handles see to `status_publisher.rs`.
 
 pub(crate) mod abandoned;
+mod broker_sessions;
 mod default_dir;
 pub(crate) mod disk_watch;
 pub(crate) mod driver;
@@ -13,6 +15,7 @@ pub(crate) mod from_clients;
 mod idle_runtime;
 mod side_files;
 pub(crate) mod start;
+mod status_publisher;
 pub(crate) mod system_state;
 mod timing;
 pub(crate) mod volatile_dir;

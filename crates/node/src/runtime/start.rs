@@ -36,6 +36,7 @@ use crate::integrations::withdraw::HOME_ASSISTANT;
 use crate::log::{ClusterLog, Hook, Log};
 use crate::messaging::{Endpoint, Messaging};
 use crate::runtime::abandoned::remove_abandoned;
+use crate::runtime::broker_sessions::BrokerSessions;
 use crate::runtime::default_dir;
 use crate::runtime::driver::{Driver, DriverState, End, SharedPlan};
 use crate::runtime::fence::Fence;
@@ -517,10 +518,15 @@ impl NodeBuilder {
         let apis = self.mqtt_apis(&checked, &connected, kv, shared, log);
         let mut driver = Driver {
             replica: opened.replica,
-            links: connected.links,
-            addresses: connected.addresses,
-            own_sessions: apis.iter().map(|one| Arc::clone(&one.own)).collect(),
-            urls: self.broker_urls(),
+            sessions: BrokerSessions::new(
+                connected.links,
+                connected.addresses,
+                apis.iter().map(|one| Arc::clone(&one.own)).collect(),
+                self.broker_urls(),
+                checked.topics.root(),
+                Arc::clone(shared),
+                log.clone(),
+            ),
             direct: direct.map(|direct| direct.begin(connected.drawn_ids, log.clone())),
             writer: opened.writer,
             written: opened.written,
@@ -537,7 +543,7 @@ impl NodeBuilder {
             ),
             log: log.clone(),
             volatile: opened.volatile,
-            state: DriverState::new(checked.topics.root()),
+            state: DriverState::default(),
         };
         driver.cluster_log.refounds = self.refounds;
         let mut others = JoinSet::new();
