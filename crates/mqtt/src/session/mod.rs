@@ -13,6 +13,8 @@
 //! without a byte from the broker it sends a PINGREQ, whatever it is publishing meanwhile; after
 //! the other half without an answer it ends. Nothing is carried over into the next session.
 
+mod attempt;
+
 use std::collections::{HashSet, VecDeque};
 use std::io;
 use std::net::SocketAddr;
@@ -26,27 +28,25 @@ use tokio::select;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
-use crate::addresses::{Avoided, resolve};
 use crate::answer::Answer;
 use crate::codec::{Accepted, Codec, Connect, Properties, Protocol, Publish, Received};
-use crate::direct::dial::as_client;
-use crate::direct::login::Pass;
 use crate::limit::PacketLimit;
 use crate::link::{Event, Incoming, Link, Outgoing, Receipt, SessionEpoch, SessionSetup, Stop};
-use crate::negotiation::{Features, Objection};
-use crate::options::{Options, Qos};
+use crate::negotiation::Objection;
+use crate::options::Qos;
 use crate::oversize::{Head, Oversize, topic_of};
 use crate::persistent::Persistent;
 use crate::progress::{Progress, ProgressClock};
 use crate::queue::Queue;
 use crate::reason::DisconnectReason;
 use crate::repeats::{Repeats, Serial};
-use crate::route::Route;
-use crate::secrets::Secrets;
-use crate::stream::{ByteStream, dial};
+use crate::stream::ByteStream;
 use crate::subscriptions::{Ask, Asked, MAX_FILTERS};
 use crate::tls;
 use crate::window::Window;
+use attempt::Opening;
+
+pub(crate) use attempt::{Attempt, OpenError};
 
 /// Bytes asked of the socket at a time.
 const READ_CHUNK: usize = 16 * 1024;
@@ -81,190 +81,6 @@ pub(crate) enum Ended {
     /// The caller stopped it.
     Stopped,
     Lost(DisconnectReason),
-}
-
-/// A failed attempt, and what it says about what CONNECT asked for.
-pub(crate) struct OpenError {
-    pub(crate) reason: DisconnectReason,
-    pub(crate) objection: Objection,
-}
-
-impl From<DisconnectReason> for OpenError {
-    fn from(reason: DisconnectReason) -> Self {
-        let objection = Objection::None;
-        Self { reason, objection }
-    }
-}
-
-/// An attempt may take so many times as long as its connection did, which is a round trip at least: CONNECT and
-/// SUBSCRIBE take one each.
-const OPENING_DIALS: u32 = 5;
-
-/// What every attempt to open a session needs.
-pub(crate) struct Attempt<'a> {
-    pub(crate) options: &'a Options,
-    pub(crate) secrets: &'a Secrets,
-    pub(crate) avoided: &'a Avoided,
-    pub(crate) features: Features,
-    /// How long the attempt may take.
-    pub(crate) patience: Duration,
-    pub(crate) epoch: SessionEpoch,
-    pub(crate) limit: &'a PacketLimit,
-}
-
-impl Attempt<'_> {
-    /// Connects and subscribes.
-    pub(crate) async fn open(&self, setup: &SessionSetup) -> Result<Session, OpenError> {
-        setup.validate()?;
-        if let Some(pass) = &self.options.pass {
-            return self.open_with_node(pass, setup).await;
-        }
-        loop {
-            let route = Route::of(self.options);
-            let mut progress = Opening {
-                doing: "connecting",
-                address: None,
-                limit: self.patience,
-            };
-            match self.open_by(&route, setup, &mut progress).await {
-                Err(error) if progress.address.is_none() => {
-                    if let Some(reason) = route.on_failed(error.reason).await {
-                        return Err(reason.into());
-                    }
-                }
-                opened => return opened,
-            }
-        }
-    }
-
-    async fn open_with_node(
-        &self,
-        pass: &Pass,
-        setup: &SessionSetup,
-    ) -> Result<Session, OpenError> {
-        let limit = self.patience;
-        let mut progress = Opening {
-            doing: "connecting",
-            address: None,
-            limit,
-        };
-        let opening = async {
-            let stream = as_client(self.options, pass).await?;
-            Session::open(self, setup, stream, &mut progress).await
-        };
-        let opened = timeout(limit, opening).await;
-        let doing = progress.doing;
-        opened.unwrap_or(Err(DisconnectReason::ConnectTimeout {
-            timeout: limit,
-            doing,
-        }
-        .into()))
-    }
-
-    async fn open_by(
-        &self,
-        route: &Route<'_>,
-        setup: &SessionSetup,
-        progress: &mut Opening,
-    ) -> Result<Session, OpenError> {
-        let addresses = self.look_up(route).await?;
-        let result = self
-            .open_in_time(route, setup, addresses.clone(), progress)
-            .await;
-        let Opening {
-            doing,
-            address,
-            limit,
-        } = *progress;
-        let mut result = result.unwrap_or_else(|| {
-            Err(OpenError {
-                objection: match doing {
-                    WAITING_FOR_CONNACK => Objection::Silent,
-                    _ => Objection::None,
-                },
-                reason: DisconnectReason::ConnectTimeout {
-                    timeout: limit,
-                    doing,
-                },
-            })
-        });
-        if let Ok(session) = &mut result {
-            session.addresses = addresses;
-        }
-        match (&mut result, address) {
-            (Err(_), Some(address)) => self.avoided.set(address),
-            // A proxy on the loopback interface serves only this machine, and says nothing of the broker.
-            (Ok(session), Some(address))
-                if route.proxy().is_none() || !address.ip().is_loopback() =>
-            {
-                session.is_local = crate::addresses::is_local(address);
-            }
-            _ => {}
-        }
-        result
-    }
-
-    /// `None` if the time ran out. The time that the connection took tells how slow the link is.
-    async fn open_in_time(
-        &self,
-        route: &Route<'_>,
-        setup: &SessionSetup,
-        addresses: Vec<SocketAddr>,
-        progress: &mut Opening,
-    ) -> Option<Result<Session, OpenError>> {
-        let started = Instant::now();
-        let connected_at = std::sync::OnceLock::new();
-        let tls = self.secrets.tls.as_ref();
-        let mut dialing = std::pin::pin!(dial(
-            self.options,
-            route.proxy(),
-            tls,
-            addresses,
-            &connected_at
-        ));
-        let dialed = match timeout(self.patience, &mut dialing).await {
-            Ok(dialed) => dialed,
-            // TLS and WebSocket take up to three more round trips.
-            Err(_) => {
-                let limit = OPENING_DIALS * (*connected_at.get()? - started);
-                progress.limit = self.patience.max(limit);
-                timeout(limit.saturating_sub(self.patience), dialing)
-                    .await
-                    .ok()?
-            }
-        };
-        let (address, stream) = match dialed {
-            Ok(dialed) => dialed,
-            Err(error) => return Some(Err(error.into())),
-        };
-        progress.address = Some(address);
-        let dialed_in = started.elapsed();
-        progress.limit = self.patience.max(OPENING_DIALS * dialed_in);
-        let left = progress.limit.saturating_sub(dialed_in);
-        let opening = Session::open(self, setup, stream, progress);
-        timeout(left, opening).await.ok()
-    }
-
-    async fn look_up(&self, route: &Route<'_>) -> Result<Vec<SocketAddr>, DisconnectReason> {
-        let (hop, options) = (route.first_hop().clone(), self.options);
-        let name = hop.authority();
-        let lookup = async move { resolve(&hop, &Avoided::default()).await };
-        let found = options
-            .address_cache
-            .look_up(name, lookup, options.lookup_timeout);
-        let mut addresses = found.await?;
-        self.avoided.put_last(&mut addresses);
-        Ok(addresses)
-    }
-}
-
-/// How far an attempt has come.
-struct Opening {
-    doing: &'static str,
-    /// The broker's address that was reached.
-    address: Option<SocketAddr>,
-    /// How long the whole attempt may take.
-    limit: Duration,
 }
 
 pub(crate) struct Session {
