@@ -1,8 +1,10 @@
 //! The answers to another language, as data that its serializer writes.
 
-use raft_over_mqtt::{
-    ActionResult, ActiveNode, Data, KeyEvent, KeyValue, LeaseId, Member, Role, Status, Transacted,
-};
+use raft_over_mqtt::__private::Data;
+use raft_over_mqtt::admin::Member;
+use raft_over_mqtt::kv::{ActionResult, KeyEvent, KeyValue, LeaseId, Transacted};
+use raft_over_mqtt::presence::ActiveNode;
+use raft_over_mqtt::{Role, Status};
 use serde::Serialize;
 
 use crate::data::Sum;

@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
-use raft_over_mqtt::{
-    Candidacy, Candidate, Contender, DEFAULT_PRIORITY, Data, Error, Held, KeyRange, Kv, Outage,
-    Progress, Queue,
-};
+use raft_over_mqtt::__private::{Data, Outage, Queue};
+use raft_over_mqtt::Error;
+use raft_over_mqtt::coordination::{Contender, Held, Progress};
+use raft_over_mqtt::kv::{KeyRange, Kv};
+use raft_over_mqtt::service::{Candidacy, Candidate, DEFAULT_PRIORITY};
 use serde::Deserialize;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 

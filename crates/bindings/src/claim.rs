@@ -7,7 +7,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use raft_over_mqtt::{Candidate, Error, Held, Leadership};
+use raft_over_mqtt::coordination::Held;
+use raft_over_mqtt::service::Candidate;
+use raft_over_mqtt::{Error, Leadership};
 use tokio::sync::{oneshot, watch};
 use tokio::time::timeout;
 

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use raft_over_mqtt::Kv;
+use raft_over_mqtt::kv::Kv;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
@@ -39,7 +39,11 @@ impl Closing {
             // A wait that was dropped revokes its lease in the background. A request that is made after it, and
             // answered, shows that it was sent.
             tokio::task::yield_now().await;
-            let _ = timeout(LAST_REQUEST, kv.get(raft_over_mqtt::reserved::RESERVED)).await;
+            let _ = timeout(
+                LAST_REQUEST,
+                kv.get(raft_over_mqtt::__private::reserved::RESERVED),
+            )
+            .await;
         }
     }
 }

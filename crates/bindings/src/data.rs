@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use raft_over_mqtt::{Data, KeyRange};
+use raft_over_mqtt::__private::Data;
+use raft_over_mqtt::kv::KeyRange;
 use serde::de::{self, Deserialize, Deserializer};
 use serde::ser::{Serialize, Serializer};
 
@@ -68,7 +69,7 @@ impl From<Range> for KeyRange {
             Range::Prefix { prefix } => KeyRange::Prefix(prefix.0),
             Range::Interval { from, to } => KeyRange::Interval {
                 from: from.0,
-                to: to.map(|to| raft_over_mqtt::Value(to.0)),
+                to: to.map(|to| raft_over_mqtt::kv::Value(to.0)),
             },
         }
     }

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use raft_over_mqtt::input::redact;
-use raft_over_mqtt::{Cluster, Error, ErrorKind, Excess};
+use raft_over_mqtt::__private::Excess;
+use raft_over_mqtt::__private::input::redact;
+use raft_over_mqtt::{Cluster, Error, ErrorKind};
 use serde::Serialize;
 
 use crate::silence::Silence;

@@ -3,8 +3,10 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 
+use raft_over_mqtt::__private::JsonApi;
+use raft_over_mqtt::kv::Watch;
 use raft_over_mqtt::messaging::Subscription;
-use raft_over_mqtt::{Cluster, Error, JsonApi, Watch};
+use raft_over_mqtt::{Cluster, Error};
 
 use crate::candidate::Entrant;
 use crate::claim::Claim;
@@ -54,7 +56,7 @@ pub(crate) enum Handle {
     Session(Arc<Session>),
     Subscription(Arc<tokio::sync::Mutex<Subscription>>),
     Consumer(Arc<Consumer>),
-    Worker(Arc<raft_over_mqtt::Worker>),
+    Worker(Arc<raft_over_mqtt::__private::Worker>),
 }
 
 impl Handle {

@@ -44,7 +44,7 @@ pub use failure::{Failure, Spelling};
 pub use messaging::MessageInfo;
 pub use node::NodeState;
 pub use options::{HandOverOptions, OneOrMany, Options, SwitchOr};
-pub use raft_over_mqtt::Language;
+pub use raft_over_mqtt::__private::Language;
 pub use request::Request;
 pub use session::SessionEvent;
 

@@ -6,8 +6,9 @@
 use std::sync::{Arc, Mutex};
 
 use futures_util::FutureExt;
+use raft_over_mqtt::__private::Data;
 use raft_over_mqtt::messaging::{Message, MessagingError, Output, Qos, Subscription};
-use raft_over_mqtt::{Data, Error, RaftNode};
+use raft_over_mqtt::{Error, RaftNode};
 use serde::Serialize;
 use tokio::sync::{Mutex as AsyncMutex, mpsc, oneshot, watch};
 

@@ -3,7 +3,8 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use raft_over_mqtt::{RaftNode, WarningLimit};
+use raft_over_mqtt::__private::WarningLimit;
+use raft_over_mqtt::RaftNode;
 use serde::Serialize;
 use tokio::sync::{Mutex as AsyncMutex, mpsc};
 use tokio::task::JoinSet;

@@ -5,11 +5,12 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
+use raft_over_mqtt::__private::{Data, Excess, JsonApi, JsonReply, Worker};
+use raft_over_mqtt::Client;
+use raft_over_mqtt::config::WriteAccess;
+use raft_over_mqtt::coordination::{Contender, Progress};
+use raft_over_mqtt::kv::{KeyRange, Kv, LeaseId, Value, Write, Written};
 use raft_over_mqtt::messaging::PublishOptions;
-use raft_over_mqtt::{
-    Client, Contender, Data, Excess, JsonApi, JsonReply, KeyRange, Kv, LeaseId, Progress, Value,
-    Worker, Write, WriteAccess, Written,
-};
 
 use crate::answer::{Answer, Change, Entry, Event, MemberInfo};
 use crate::candidate::{Entrant, Warn, must_give_way, stand};
@@ -75,8 +76,10 @@ pub(crate) async fn carry_out(
             return made(Handle::cluster(client, None, stall));
         }
         Operation::RemoveAbandoned { folder } => {
-            let _ = tokio::task::spawn_blocking(move || raft_over_mqtt::remove_abandoned(&folder))
-                .await;
+            let _ = tokio::task::spawn_blocking(move || {
+                raft_over_mqtt::__private::remove_abandoned(&folder)
+            })
+            .await;
             Answer::Nothing
         }
         Operation::Stop | Operation::Release => {
@@ -199,8 +202,12 @@ pub(crate) async fn carry_out(
             wait,
         } => {
             let permits = permits.unwrap_or(1);
-            let mut contender = contend(&kv()?, raft_over_mqtt::Claim::Lock { name, permits }, ttl)
-                .failing_at_first();
+            let mut contender = contend(
+                &kv()?,
+                raft_over_mqtt::coordination::Claim::Lock { name, permits },
+                ttl,
+            )
+            .failing_at_first();
             let notice = handles.notice(on)?;
             let taking = async move {
                 loop {
@@ -228,8 +235,11 @@ pub(crate) async fn carry_out(
         } => {
             let stall = handles.stall(on)?;
             let hung = must_give_way(kv()?, name.clone(), stall.clone());
-            let mut contender =
-                contend(&kv()?, raft_over_mqtt::Claim::Election { name, value }, ttl);
+            let mut contender = contend(
+                &kv()?,
+                raft_over_mqtt::coordination::Claim::Election { name, value },
+                ttl,
+            );
             if !patient {
                 contender = contender.failing_at_first();
             }
@@ -356,10 +366,10 @@ async fn json(api: &JsonApi, request: &str) -> Result<Answer, Failure> {
     }
 }
 
-fn contend(kv: &Kv, claim: raft_over_mqtt::Claim, ttl: Option<Millis>) -> Contender {
+fn contend(kv: &Kv, claim: raft_over_mqtt::coordination::Claim, ttl: Option<Millis>) -> Contender {
     let usual = match claim {
-        raft_over_mqtt::Claim::Lock { .. } => LOCK_TTL,
-        raft_over_mqtt::Claim::Election { .. } => kv.election_ttl(),
+        raft_over_mqtt::coordination::Claim::Lock { .. } => LOCK_TTL,
+        raft_over_mqtt::coordination::Claim::Election { .. } => kv.election_ttl(),
     };
     match ttl {
         Some(ttl) => kv.contend(claim, ttl.0),
@@ -399,7 +409,7 @@ async fn watch_start(
 
 /// Waits longer if the link has turned out slow meanwhile: a first start listens, founds and elects.
 async fn wait_for_leader(node: &raft_over_mqtt::RaftNode) -> raft_over_mqtt::Result<String> {
-    let least = raft_over_mqtt::REQUEST_TIMEOUT;
+    let least = raft_over_mqtt::config::REQUEST_TIMEOUT;
     let leader = node.wait_for_leader(least).await;
     let more = (FIRST_START_COMMITS * node.kv().commit_time()).saturating_sub(least);
     match leader {
@@ -415,7 +425,7 @@ fn written(written: Written) -> Answer {
     }
 }
 
-fn granted(granted: raft_over_mqtt::Granted) -> Answer {
+fn granted(granted: raft_over_mqtt::kv::Granted) -> Answer {
     Answer::Lease {
         lease: granted.lease().0,
         ttl: granted.grant.ttl_ms,

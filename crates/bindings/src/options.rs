@@ -6,10 +6,9 @@ use std::marker::PhantomData;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use raft_over_mqtt::input::redact;
-use raft_over_mqtt::{
-    Error, Failover, HandOver, KeyFile, KeyRing, Mqtt, NodeBuilder, RaftNode, WriteAccess,
-};
+use raft_over_mqtt::__private::input::redact;
+use raft_over_mqtt::config::{Failover, HandOver, KeyRing, WriteAccess};
+use raft_over_mqtt::{Error, KeyFile, Mqtt, NodeBuilder, RaftNode};
 use serde::de::value::{MapAccessDeserializer, SeqAccessDeserializer};
 use serde::de::{self, Deserialize, Deserializer, IntoDeserializer, MapAccess, SeqAccess, Visitor};
 
@@ -164,8 +163,9 @@ impl Options {
             ("key", &self.key),
         ];
         for (option, value) in tls {
-            let is_unusable =
-                |value| !raft_over_mqtt::input::is_pem(value) && secrets::is_content(value);
+            let is_unusable = |value| {
+                !raft_over_mqtt::__private::input::is_pem(value) && secrets::is_content(value)
+            };
             if value.as_deref().is_some_and(is_unusable) {
                 let why = "is neither the name of a file nor PEM content with its `BEGIN` and `END` lines";
                 return Err(Failure::new("FILE", format!("`{option}` {why}")));
@@ -240,7 +240,7 @@ impl Options {
             (Some(text), None, false) => {
                 let file = KeyFile::parse(text);
                 let file = file.map_err(|error| {
-                    Failure::option(&raft_over_mqtt::in_own_terms(&format!("the cluster key cannot be used: {error}")))
+                    Failure::option(&raft_over_mqtt::__private::in_own_terms(&format!("the cluster key cannot be used: {error}")))
                 })?;
                 Ok(file.ring())
             }
@@ -314,8 +314,8 @@ impl Options {
         }
         Ok((
             mqtt,
-            prefix.unwrap_or_else(|| raft_over_mqtt::DEFAULT_PREFIX.to_owned()),
-            cluster.unwrap_or_else(|| raft_over_mqtt::DEFAULT_CLUSTER.to_owned()),
+            prefix.unwrap_or_else(|| raft_over_mqtt::config::DEFAULT_PREFIX.to_owned()),
+            cluster.unwrap_or_else(|| raft_over_mqtt::config::DEFAULT_CLUSTER.to_owned()),
             keys,
         ))
     }
@@ -348,7 +348,7 @@ impl Options {
         if let Some(time) = self.keep_alive {
             options.keep_alive = time.0;
         }
-        let drawn = raft_over_mqtt::now().0;
+        let drawn = raft_over_mqtt::coordination::now().0;
         let process = std::process::id();
         let client_id = self.client_id.clone();
         Ok((
@@ -360,14 +360,14 @@ impl Options {
     /// `None`: the program may hang for ever.
     pub(crate) fn stall_timeout(&self) -> Option<Duration> {
         match self.stall_timeout {
-            None | Some(SwitchOr::Switch(true)) => Some(raft_over_mqtt::STALL_TIMEOUT),
+            None | Some(SwitchOr::Switch(true)) => Some(raft_over_mqtt::__private::STALL_TIMEOUT),
             Some(SwitchOr::Switch(false)) => None,
             Some(SwitchOr::Set(time)) => (!time.0.is_zero()).then_some(time.0),
         }
     }
 
-    pub(crate) fn request_timeout(&self) -> raft_over_mqtt::Timeout {
-        use raft_over_mqtt::{REQUEST_TIMEOUT, Timeout};
+    pub(crate) fn request_timeout(&self) -> raft_over_mqtt::config::Timeout {
+        use raft_over_mqtt::config::{REQUEST_TIMEOUT, Timeout};
         match self.request_timeout {
             Some(time) => Timeout::each(time.0),
             None => Timeout::each(REQUEST_TIMEOUT).or_longer(),

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use raft_over_mqtt::input::redact;
+use raft_over_mqtt::__private::input::redact;
 
 const CLUSTER_KEY: &str = "mqraft-key-";
 const PEM: &str = "-----BEGIN ";

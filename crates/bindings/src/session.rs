@@ -2,7 +2,7 @@
 
 use mqtt::ordered::{self, CallError, Caller, Client, Kind};
 use mqtt::{Event, PublishError, Publisher, Qos};
-use raft_over_mqtt::Data;
+use raft_over_mqtt::__private::Data;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Mutex, mpsc};
 

@@ -39,6 +39,6 @@ impl Silence {
         last.as_ref()?
             .1
             .as_deref()
-            .map(raft_over_mqtt::in_own_terms)
+            .map(raft_over_mqtt::__private::in_own_terms)
     }
 }

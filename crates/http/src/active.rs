@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use hyper::http::request::Parts;
 use hyper::{Method, StatusCode, header};
-use raft_over_mqtt::{Queue, ServiceStatus};
+use raft_over_mqtt::__private::Queue;
+use raft_over_mqtt::service::ServiceStatus;
 
 use crate::confirmed::ConfirmedServices;
 use crate::reply::{Reply, text};

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use raft_over_mqtt::ServiceStatus;
+use raft_over_mqtt::service::ServiceStatus;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 

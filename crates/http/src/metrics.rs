@@ -9,10 +9,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use hyper::StatusCode;
-use raft_over_mqtt::{
-    Client, ClusterLevel, ClusterVerdict, Durations, LEGACY_ROLE, Metrics, RaftNode, Role,
-    ServiceStatus, StandbyState, Status,
-};
+use raft_over_mqtt::admin::{ClusterLevel, ClusterVerdict, Durations, Metrics};
+use raft_over_mqtt::presence::LEGACY_ROLE;
+use raft_over_mqtt::service::{ServiceStatus, StandbyState};
+use raft_over_mqtt::{Client, RaftNode, Role, Status};
 use tokio::sync::Mutex;
 
 use crate::confirmed::ConfirmedServices;

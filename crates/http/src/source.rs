@@ -6,9 +6,10 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::SystemTime;
 
-use raft_over_mqtt::{
-    Client, Cluster, ClusterFacts, ClusterVerdict, KeyRing, RaftNode, Result, ServiceStatus,
-};
+use raft_over_mqtt::admin::{ClusterFacts, ClusterVerdict};
+use raft_over_mqtt::config::KeyRing;
+use raft_over_mqtt::service::ServiceStatus;
+use raft_over_mqtt::{Client, Cluster, RaftNode, Result};
 
 /// Connects as a client.
 pub type Connect =

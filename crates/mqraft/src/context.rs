@@ -4,7 +4,11 @@ use std::cell::OnceCell;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use raft_over_mqtt::{Client, ClusterFacts, DisconnectReason, Kv, NodeStatus, Timeout, Voters};
+use raft_over_mqtt::Client;
+use raft_over_mqtt::admin::{ClusterFacts, NodeStatus, Voters};
+use raft_over_mqtt::config::Timeout;
+use raft_over_mqtt::error::DisconnectReason;
+use raft_over_mqtt::kv::Kv;
 
 use crate::exit::{Exit, Failure};
 use crate::output::Format;

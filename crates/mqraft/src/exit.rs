@@ -3,7 +3,8 @@
 use std::process::ExitCode;
 use std::sync::{Arc, OnceLock};
 
-use raft_over_mqtt::{DisconnectReason, Error, ErrorKind};
+use raft_over_mqtt::error::DisconnectReason;
+use raft_over_mqtt::{Error, ErrorKind};
 
 /// The exit codes, as `--help` and docs/cli.md list them.
 pub(crate) const EXIT_CODES: &str = "\
@@ -31,14 +32,14 @@ pub(crate) enum Exit {
     Stopped = 7,
 }
 
-impl From<raft_over_mqtt::FailoverError> for Failure {
-    fn from(error: raft_over_mqtt::FailoverError) -> Failure {
+impl From<raft_over_mqtt::error::FailoverError> for Failure {
+    fn from(error: raft_over_mqtt::error::FailoverError) -> Failure {
         Failure::usage(format!("--failover: {error}"))
     }
 }
 
-impl From<raft_over_mqtt::Excess> for Failure {
-    fn from(excess: raft_over_mqtt::Excess) -> Failure {
+impl From<raft_over_mqtt::__private::Excess> for Failure {
+    fn from(excess: raft_over_mqtt::__private::Excess) -> Failure {
         Failure::usage(excess.to_string())
     }
 }

@@ -6,7 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mqraft_http::{Connect, Door, Origin, ServerSettings, Source, Token};
-use raft_over_mqtt::{RaftNode, Timeout, WriteAccess, input};
+use raft_over_mqtt::__private::input;
+use raft_over_mqtt::RaftNode;
+use raft_over_mqtt::config::{Timeout, WriteAccess};
 use tokio::signal::unix::SignalKind;
 use tokio::task::JoinSet;
 

@@ -3,7 +3,9 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use raft_over_mqtt::{Error, KeyRing, Outage};
+use raft_over_mqtt::__private::Outage;
+use raft_over_mqtt::Error;
+use raft_over_mqtt::config::KeyRing;
 use tokio::time::{Interval, MissedTickBehavior, interval};
 
 use crate::exit::Failure;

@@ -57,7 +57,7 @@ use output::Format;
 
 /// The whole program, with the arguments and the environment of this process.
 pub fn main() -> ExitCode {
-    raft_over_mqtt::Language::CommandLine.select();
+    raft_over_mqtt::__private::Language::CommandLine.select();
     let arguments = arguments::own();
     let words = habits::own_words(&arguments);
     let parsed = Cli::parse_lean(&arguments).map_or_else(|| Cli::try_parse_from(&arguments), Ok);
@@ -106,7 +106,7 @@ pub fn main() -> ExitCode {
 /// The parser's message. A tip of ours replaces the parser's own, which only go by spelling.
 fn refusal(words: &[String], said: &clap::Error) -> String {
     let text = exit::plain_words(&said.render().to_string());
-    let is_key = raft_over_mqtt::input::holds_key(&text) && !text.contains("INVITATION");
+    let is_key = raft_over_mqtt::__private::input::holds_key(&text) && !text.contains("INVITATION");
     let of_key = is_key.then(|| {
         "a key or certificate stands on the command line: name its file instead".to_owned()
     });

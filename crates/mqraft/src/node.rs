@@ -3,7 +3,8 @@
 use std::path::Path;
 use std::time::Duration;
 
-use raft_over_mqtt::{Error, ErrorKind, Mqtt, OpenError, RaftNode, Role};
+use raft_over_mqtt::error::OpenError;
+use raft_over_mqtt::{Error, ErrorKind, Mqtt, RaftNode, Role};
 use tokio::signal::unix::{Signal, SignalKind};
 
 use crate::exit::Failure;
@@ -49,7 +50,7 @@ impl Running {
             env!("CARGO_PKG_VERSION")
         );
         // Later the list has no effect.
-        if raft_over_mqtt::is_unused_data_dir(&settings.data_dir)
+        if raft_over_mqtt::__private::is_unused_data_dir(&settings.data_dir)
             && let Some(doubt) = unlisted(&id, &settings.voters)
         {
             tracing::warn!(node = id, "{doubt}");

@@ -5,7 +5,7 @@ use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
 use std::path::Path;
 
-use raft_over_mqtt::leave_to_owner;
+use raft_over_mqtt::__private::leave_to_owner;
 
 use crate::exit::{Exit, Failure};
 use crate::settings::places::sudo_hint;

@@ -1,7 +1,8 @@
 //! Operate a cluster: members, status, metrics, backups and recovery.
 //!
 //! These are the types behind the commands of `mqraft`. The calls are methods of [`RaftNode`](crate::RaftNode) and
-//! [`Client`](crate::Client), except for the functions here that work on files.
+//! [`Client`](crate::Client), except for the functions here that work on files. To find out whether the cluster is
+//! well, call [`RaftNode::cluster_facts`](crate::RaftNode::cluster_facts).
 //!
 //! ```no_run
 //! use raft_over_mqtt::admin;
@@ -17,11 +18,16 @@
 //! ```
 
 #[doc(inline)]
+pub use ::service::{
+    Absence, ClusterFacts, ClusterVerdict, Level as ClusterLevel, Survival, Voters,
+};
+#[doc(inline)]
 pub use raft::{AgreedSettings, Index, LeaseSource, Settings, Term};
 #[doc(inline)]
 pub use replica::{
-    Change, LeaseChoice, Member, MemberOperation, Members, NodeStatus, PairStatus, SavedMeta,
-    SavedSnapshot, Sizes, Tiebreaker,
+    Change, LeaseChoice, Member, MemberOperation, Members, NodeFacts, NodeReport, NodeStatus,
+    PairStatus, Path as NodePath, Paths as NodePaths, Problem, SavedMeta, SavedSnapshot, Sizes,
+    Tiebreaker,
 };
 
 pub use crate::files::archive::{

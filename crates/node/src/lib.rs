@@ -59,6 +59,8 @@
 
 #![warn(missing_debug_implementations, unnameable_types)]
 
+#[doc(hidden)]
+pub mod __private;
 pub mod admin;
 pub mod blocking;
 pub mod config;
@@ -79,6 +81,7 @@ mod brokers;
 mod client;
 mod clock;
 mod cluster;
+mod compat;
 mod direct;
 mod files;
 mod handle;
@@ -99,6 +102,8 @@ pub use brokers::connection::Mqtt;
 pub use bytes::Bytes;
 pub use client::Client;
 pub use cluster::{Cluster, Leader};
+#[doc(hidden)]
+pub use compat::*;
 #[doc(inline)]
 pub use error::{Error, ErrorKind, Result};
 pub use files::key_file::KeyFile;
@@ -136,100 +141,3 @@ struct MessagingPage;
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/legacy.md")]
 struct LegacyPage;
-
-// Released paths, which must keep compiling: `tests/released/names.rs` uses each of them. Most of these items are
-// documented in a module above. The others exist for `mqraft` and the language bindings.
-#[cfg(all(unix, feature = "sync-dir"))]
-#[doc(hidden)]
-pub use crate::service::files::{
-    ExcludePattern, Pause, Program, StoredFile, StoredFileKind, StoredFiles, SyncSettings,
-    SyncedDir,
-};
-#[doc(hidden)]
-pub use crate::{
-    brokers::topic_watch::{Heard, TopicWatch},
-    client::remote::Remote,
-    clock::{nap, now, sleep_until},
-    doctor::probe::{Probe, Probed},
-    error::KeyFileError,
-    files::archive::{
-        NewCluster, Recovery, check_snapshot_path, is_unused_data_dir, read_snapshot, recover,
-        replace_file, restore_snapshot, write_snapshot,
-    },
-    handle::builder::{DEFAULT_CLUSTER, DEFAULT_PREFIX, REQUEST_TIMEOUT, STALL_TIMEOUT},
-    handle::observer::Observer,
-    handle::presence::{PresenceChange, PresenceChanges, PresenceManager},
-    handle::status::{Broker, LegacyLed, LegacyStatus},
-    handle::worker::Worker,
-    integrations::withdraw::remove_from_home_assistant,
-    json_api::{JsonApi, JsonChanges, JsonReply},
-    log::LogFunction,
-    log::history::LogLine,
-    log::outage::Outage,
-    log::stderr::WarningLimit,
-    metrics::{BrokerMetrics, Durations, Metrics},
-    recipes::contender::{Claim, Contender, Progress},
-    recipes::lock::{Fence, Held, LockToken, MAX_LOCK_NAME},
-    recipes::session::Session,
-    recipes::work::{Assignment, Work},
-    runtime::abandoned::remove_abandoned,
-    runtime::fence::fence_process_group,
-    service::candidate::Candidate,
-    service::drill::GivenDrill,
-    service::history::HistoryWatch,
-    service::maintenance::GivenMaintenance,
-    service::operator::Services,
-    service::order::GivenOrder,
-    service::resources::ServiceResources,
-    state::agreed::{AgreedChange, AgreedChanges, AgreedMembers},
-    state::import::Imported,
-    state::kv::{Granted, Kv, Watch},
-    terms::{Language, in_own_terms},
-    timeout::Timeout,
-};
-#[doc(hidden)]
-pub use ::integrations::{
-    Data, KeyLine, LEGACY_ROLE, LineError, MAX_REQUEST as MAX_JSON_REQUEST, TransactionDocument,
-    WriteAccess,
-};
-#[doc(hidden)]
-pub use ::service::files::{FilesBehind, FilesSetAside};
-#[doc(hidden)]
-pub use ::service::{
-    Absence, ClusterFacts, ClusterVerdict, Level as ClusterLevel, Survival, Voters,
-};
-#[doc(hidden)]
-pub use ::service::{
-    Candidacy, CheckRules, DEFAULT_PRIORITY, DrillLeg, DrillState, DrillStatus, EventKind, Finding,
-    Maintenance, Move, MoveReason, Order, OrderReport, Outcome, Pulse, SERVICES, ServiceEvent,
-    ServiceState, ServiceStatus, Standby, StandbyState, Tally, short_line,
-};
-#[doc(hidden)]
-pub use getrandom::Error as RandomError;
-#[doc(hidden)]
-pub use mqtt::{
-    Answer, DisconnectReason, OptionsError, ProxyError, TlsError, TlsFault, UrlError, Version,
-    VersionError, input,
-};
-#[doc(hidden)]
-pub use raft::{AgreedSettings, Configuration, Index, LeaseSource, NodeKey, Settings, Term, Time};
-#[doc(hidden)]
-pub use replica::{
-    Action, ActionResult, ActiveNode, AgreedNode, AgreedRole, Autopilot, Change, ClusterId,
-    Comparison, Condition, Excess, Failover, FailoverError, Formation, FoundError, HandOver,
-    Incarnation, KeyError, KeyEvent, KeyRange, KeyRing, KeyValue, LEASE_TTL_MS, LeaseChoice,
-    LeaseGrant, LeaseId, LeaseStatus, MAX_VALUE, Member, MemberOperation, Members, Metric,
-    MetricError, Name, NameError, NodeStatus, OtherPrefixError, PairStatus, PrefixError,
-    PresenceEvent, Queue, RangeReading, RangeRequest, Reading, RequestError, SavedError, SavedMeta,
-    SavedSnapshot, Sizes, StopReason, Survey, TagError, Tags, Target, Tiebreaker, TopicLengthError,
-    Transacted, Transaction, Value, Write, Written, reserved, utc,
-};
-#[doc(hidden)]
-pub use replica::{NodeFacts, NodeReport, Path as NodePath, Paths as NodePaths, Problem};
-#[doc(hidden)]
-pub use store::{OpenError, WriteError, leave_to_owner};
-#[doc(hidden)]
-pub use tokio::sync::watch;
-
-#[doc(hidden)]
-pub const LOCK_HOLDERS: &str = reserved::LOCK_HOLDERS;

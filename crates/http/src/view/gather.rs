@@ -7,21 +7,21 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use raft_over_mqtt::{
-    ActiveNode, AgreedMembers, AgreedNode, ClusterFacts, ClusterLevel, Error, KeyEvent, KeyRange,
-    KeyValue, Kv, LEGACY_ROLE, Members, Metrics, NodeStatus, Problem, RaftNode, Result,
-    ServiceResources, ServiceStatus, Status, Survey, watch,
-};
+use raft_over_mqtt::__private::{ServiceResources, Survey, watch};
+use raft_over_mqtt::admin::{ClusterFacts, ClusterLevel, Members, Metrics, NodeStatus, Problem};
+use raft_over_mqtt::kv::{KeyEvent, KeyRange, KeyValue, Kv};
+use raft_over_mqtt::presence::{ActiveNode, AgreedMembers, AgreedNode, LEGACY_ROLE};
+use raft_over_mqtt::service::ServiceStatus;
+use raft_over_mqtt::{Error, RaftNode, Result, Status};
 use serde_json::json;
 use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinSet;
 
-use super::View;
 use super::nodes::{Nodes, texts};
-use super::problems;
 use super::queues::{PREFIXES, Queues};
 use super::services::Services;
 use super::timeline::{STOPPED, Timeline};
+use super::{View, problems};
 use crate::settings::ServerSettings;
 use crate::source::{Source, judge};
 

@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use raft_over_mqtt::{ActiveNode, AgreedNode, LEGACY_ROLE, Members, Metric, NodeStatus};
+use raft_over_mqtt::admin::{Members, NodeStatus};
+use raft_over_mqtt::presence::{ActiveNode, AgreedNode, LEGACY_ROLE, Metric};
 use serde_json::{Map, Value, json};
 
 /// What is known of the cluster's nodes.
@@ -141,7 +142,7 @@ pub(super) fn texts(rows: BTreeMap<String, Value>) -> BTreeMap<String, Arc<str>>
 
 #[cfg(test)]
 mod tests {
-    use raft_over_mqtt::NodeKey;
+    use raft_over_mqtt::presence::NodeKey;
 
     use super::*;
 

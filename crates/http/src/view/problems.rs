@@ -1,6 +1,6 @@
 //! The problems of the verdict, as the page shows them.
 
-use raft_over_mqtt::{ClusterVerdict, Problem};
+use raft_over_mqtt::admin::{ClusterVerdict, Problem};
 use serde_json::{Value, json};
 
 /// `doctor` is the command that examines the brokers, if none is reachable.

@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use raft_over_mqtt::{KeyEvent, KeyValue, LOCK_HOLDERS, Queue, reserved};
+use raft_over_mqtt::__private::{Queue, reserved};
+use raft_over_mqtt::LOCK_HOLDERS;
+use raft_over_mqtt::kv::{KeyEvent, KeyValue};
 use serde_json::{Value, json};
 
 /// How many queues of a kind are told of, and how many places of each.

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use raft_over_mqtt::{ServiceResources, ServiceStatus};
+use raft_over_mqtt::__private::ServiceResources;
+use raft_over_mqtt::service::ServiceStatus;
 use serde_json::{Value, json};
 
 #[derive(Debug, Default)]

@@ -14,7 +14,8 @@
 
 use std::time::{Duration, Instant};
 
-use raft_over_mqtt::{Client, Probe};
+use raft_over_mqtt::__private::Probe;
+use raft_over_mqtt::Client;
 
 use super::report::{What, floor, ours};
 use super::stage::{DEADLINE, Stage};

@@ -12,7 +12,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 use bytes::Bytes;
-use raft_over_mqtt::{KeyEvent, KeyRange, Kv, Probe, RaftNode};
+use raft_over_mqtt::__private::Probe;
+use raft_over_mqtt::RaftNode;
+use raft_over_mqtt::kv::{KeyEvent, KeyRange, Kv};
 use tokio::sync::mpsc;
 
 use super::report::{What, floor, ours};

@@ -21,7 +21,8 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use bytes::{BufMut, Bytes, BytesMut};
-use raft_over_mqtt::{Mqtt, Probe, Probed};
+use raft_over_mqtt::__private::{Probe, Probed};
+use raft_over_mqtt::Mqtt;
 use tokio::sync::oneshot;
 
 use super::samples::Samples;

@@ -1,6 +1,6 @@
 //! How long it takes until the cluster has agreed that observers are there, and that one is gone.
 //!
-//! The observers are `raft_over_mqtt::Observer`s in processes of this program, so that they can be
+//! The observers are `raft_over_mqtt::presence::Observer`s in processes of this program, so that they can be
 //! killed. What a client that watches is told counts: all have come; one has gone. The floor of coming
 //! is bare sessions that publish once and are heard; that of going is the broker's will.
 
@@ -8,7 +8,9 @@ use std::collections::BTreeSet;
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
-use raft_over_mqtt::{AgreedChange, AgreedChanges, AgreedMembers, Mqtt, Observer, Probe};
+use raft_over_mqtt::__private::Probe;
+use raft_over_mqtt::Mqtt;
+use raft_over_mqtt::presence::{AgreedChange, AgreedChanges, AgreedMembers, Observer};
 use tokio::process::Child;
 use tokio::task::JoinSet;
 

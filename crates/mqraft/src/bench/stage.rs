@@ -8,8 +8,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use raft_over_mqtt::__private::Probe;
 use raft_over_mqtt::broker::EmbeddedBroker;
-use raft_over_mqtt::{Client, ClusterKey, Mqtt, Probe, RaftNode};
+use raft_over_mqtt::{Client, ClusterKey, Mqtt, RaftNode};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::sync::mpsc;

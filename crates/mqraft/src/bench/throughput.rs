@@ -5,7 +5,8 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use raft_over_mqtt::{Client, Error, Kv};
+use raft_over_mqtt::kv::Kv;
+use raft_over_mqtt::{Client, Error};
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 

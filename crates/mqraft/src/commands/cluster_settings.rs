@@ -4,7 +4,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use raft_over_mqtt::{LeaseChoice, LeaseSource};
+use raft_over_mqtt::admin::{LeaseChoice, LeaseSource};
 use serde_json::json;
 
 use crate::context::Context;

@@ -1,7 +1,8 @@
 //! `mqraft homeassistant remove`.
 
 use clap::Subcommand;
-use raft_over_mqtt::{Timeout, remove_from_home_assistant};
+use raft_over_mqtt::admin::remove_from_home_assistant;
+use raft_over_mqtt::config::Timeout;
 use serde_json::json;
 
 use crate::context::Context;

@@ -3,7 +3,10 @@
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
-use raft_over_mqtt::{KeyFile, KeyFileError, NodeStatus, input};
+use raft_over_mqtt::__private::input;
+use raft_over_mqtt::KeyFile;
+use raft_over_mqtt::admin::NodeStatus;
+use raft_over_mqtt::error::KeyFileError;
 use serde_json::{Value, json};
 
 use crate::context::Context;
@@ -91,7 +94,7 @@ fn rotate(path: &Path, step: Step, format: Format) -> Result<(), Failure> {
     };
     let file = taken
         .map_err(|error| Failure::new(Exit::Negative, format!("{}: {error}", path.display())))?;
-    raft_over_mqtt::replace_file(&path, file.to_text().as_bytes())?;
+    raft_over_mqtt::__private::replace_file(&path, file.to_text().as_bytes())?;
     let ids = file.ring().ids();
     let shown = path.display().to_string();
     output::answer(

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use clap::Args;
-use raft_over_mqtt::{Client, NodeStatus};
+use raft_over_mqtt::Client;
+use raft_over_mqtt::admin::NodeStatus;
 use serde_json::json;
 
 use crate::context::Context;
@@ -132,7 +133,7 @@ impl IsLeader {
 
 #[cfg(test)]
 mod tests {
-    use raft_over_mqtt::NodeKey;
+    use raft_over_mqtt::presence::NodeKey;
 
     use super::*;
 

@@ -1,7 +1,8 @@
 //! `mqraft member`.
 
 use clap::Subcommand;
-use raft_over_mqtt::{Change, Client, Member, MemberOperation, Members};
+use raft_over_mqtt::Client;
+use raft_over_mqtt::admin::{Change, Member, MemberOperation, Members};
 use serde_json::{Value, json};
 
 use crate::context::Context;

@@ -3,7 +3,8 @@
 use std::time::SystemTime;
 
 use clap::Args;
-use raft_over_mqtt::{LegacyStatus, RaftNode, Status};
+use raft_over_mqtt::admin::LegacyStatus;
+use raft_over_mqtt::{RaftNode, Status};
 use serde_json::{Value, json};
 use tokio::signal::unix::{Signal, SignalKind};
 use tokio::sync::oneshot;

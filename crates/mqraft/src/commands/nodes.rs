@@ -3,7 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Args;
-use raft_over_mqtt::{AgreedMembers, AgreedNode, AgreedRole, Error, Kv, NodeStatus, Voters};
+use raft_over_mqtt::Error;
+use raft_over_mqtt::admin::{NodeStatus, Voters};
+use raft_over_mqtt::kv::Kv;
+use raft_over_mqtt::presence::{AgreedMembers, AgreedNode, AgreedRole};
 use serde_json::{Value, json};
 
 use crate::context::Context;

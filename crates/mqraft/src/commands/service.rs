@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use clap::Subcommand;
-use raft_over_mqtt::{
-    FilesBehind, GivenOrder, Kv, Maintenance, Order, Outcome, ServiceStatus, Standby,
+use raft_over_mqtt::kv::Kv;
+use raft_over_mqtt::service::{
+    FilesBehind, GivenOrder, Maintenance, Order, Outcome, ServiceStatus, Standby,
 };
 use serde_json::{Value, json};
 

@@ -3,7 +3,7 @@
 use std::io::{self, IsTerminal};
 
 use clap::Args;
-use raft_over_mqtt::{DrillState, DrillStatus, GivenDrill};
+use raft_over_mqtt::service::{DrillState, DrillStatus, GivenDrill};
 use serde_json::json;
 
 use super::question::ask;

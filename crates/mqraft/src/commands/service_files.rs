@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
 use clap::Args;
-use raft_over_mqtt::{StoredFile, StoredFileKind, StoredFiles};
+use raft_over_mqtt::service::{StoredFile, StoredFileKind, StoredFiles};
 use serde_json::{Map, Value, json};
 
 use crate::context::Context;

@@ -1,7 +1,8 @@
 //! `mqraft service history`, and the lines of `mqraft events` about services.
 
 use clap::Args;
-use raft_over_mqtt::{ServiceEvent, utc};
+use raft_over_mqtt::__private::utc;
+use raft_over_mqtt::service::ServiceEvent;
 use serde_json::json;
 
 use crate::context::Context;

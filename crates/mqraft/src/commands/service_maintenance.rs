@@ -1,6 +1,6 @@
 //! `mqraft service restart`, `pause` and `resume`.
 
-use raft_over_mqtt::{Maintenance, Outcome};
+use raft_over_mqtt::service::{Maintenance, Outcome};
 use serde_json::json;
 
 use super::service_order::{Giving, line, too_late};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
-use raft_over_mqtt::{OrderReport, Outcome, ServiceState};
+use raft_over_mqtt::service::{OrderReport, Outcome, ServiceState};
 
 use crate::exit::{Exit, Failure};
 use crate::output::printable;

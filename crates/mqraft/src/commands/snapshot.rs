@@ -5,7 +5,8 @@ use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
 use data_encoding::HEXLOWER;
-use raft_over_mqtt::{Client, Error, NewCluster, Recovery, SavedSnapshot};
+use raft_over_mqtt::admin::{NewCluster, Recovery, SavedSnapshot};
+use raft_over_mqtt::{Client, Error};
 use serde_json::{Value, json};
 
 use crate::context::Context;
@@ -93,13 +94,13 @@ fn check_target(file: &Path) -> Result<(), Failure> {
             "a snapshot is binary, and stdout is a terminal: name a file, or redirect the output",
         )),
         true => Ok(()),
-        false => Ok(raft_over_mqtt::check_snapshot_path(file)?),
+        false => Ok(raft_over_mqtt::__private::check_snapshot_path(file)?),
     }
 }
 
 fn read(file: &Path) -> Result<SavedSnapshot, Failure> {
     let stdin = Path::new("/dev/stdin");
-    Ok(raft_over_mqtt::read_snapshot(if is_dash(file) {
+    Ok(raft_over_mqtt::admin::read_snapshot(if is_dash(file) {
         stdin
     } else {
         file
@@ -131,7 +132,7 @@ async fn save(
     if stale {
         refuse_to_replace_newer(&file, &saved)?;
     }
-    let bytes = raft_over_mqtt::write_snapshot(&file, &saved)?;
+    let bytes = raft_over_mqtt::admin::write_snapshot(&file, &saved)?;
     if file.metadata().is_ok_and(|there| !there.is_file()) {
         // A pipe, perhaps our own output, which must hold nothing but the snapshot.
         return Ok(());
@@ -159,7 +160,7 @@ fn refuse_to_replace_newer(file: &Path, saved: &SavedSnapshot) -> Result<(), Fai
     if !file.is_file() {
         return Ok(());
     }
-    let Ok(there) = raft_over_mqtt::read_snapshot(file) else {
+    let Ok(there) = raft_over_mqtt::admin::read_snapshot(file) else {
         return Ok(());
     };
     let (old, new) = (there.meta(), saved.meta());
@@ -236,7 +237,7 @@ fn restore(
     format: Format,
 ) -> Result<(), Failure> {
     let saved = read(file)?;
-    let new = raft_over_mqtt::restore_snapshot(&saved, data_dir, id, cluster)?;
+    let new = raft_over_mqtt::admin::restore_snapshot(&saved, data_dir, id, cluster)?;
     let was = saved.meta().formation.digest();
     output::answer(
         format,
@@ -268,7 +269,7 @@ impl Recover {
         if !self.is_unsafe {
             return Err(Failure::usage(REFUSED));
         }
-        let recovery = raft_over_mqtt::recover(data_dir, to, id)?;
+        let recovery = raft_over_mqtt::admin::recover(data_dir, to, id)?;
         output::answer(
             context.format,
             || {

@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
-use raft_over_mqtt::{ClusterFacts, ClusterLevel, NodeFacts, Problem, Services};
+use raft_over_mqtt::admin::{ClusterFacts, ClusterLevel, NodeFacts, Problem};
+use raft_over_mqtt::service::Services;
 use serde_json::{Value, json};
 
 use crate::context::Context;

@@ -3,7 +3,7 @@
 use std::io::{self, IsTerminal};
 
 use clap::Args;
-use raft_over_mqtt::{NodeStatus, PairStatus};
+use raft_over_mqtt::admin::{NodeStatus, PairStatus};
 use serde_json::json;
 
 use super::question::ask;

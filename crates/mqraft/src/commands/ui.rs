@@ -7,7 +7,8 @@ use std::io::ErrorKind;
 
 use clap::Args;
 use mqraft_http::{Source, Token};
-use raft_over_mqtt::{Timeout, generate_cluster_key};
+use raft_over_mqtt::config::Timeout;
+use raft_over_mqtt::generate_cluster_key;
 use tokio::signal::unix::SignalKind;
 
 use crate::context::Context;

@@ -83,7 +83,7 @@ struct Stderr;
 impl io::Write for Stderr {
     fn write(&mut self, lines: &[u8]) -> io::Result<usize> {
         let text = String::from_utf8_lossy(lines);
-        let text = raft_over_mqtt::input::redact(&text);
+        let text = raft_over_mqtt::__private::input::redact(&text);
         let text = escape::lines(&text);
         #[cfg(target_os = "linux")]
         program::keep_own_lines(&text);

@@ -76,7 +76,10 @@ impl Kept {
         let now = SystemTime::now()
             .duration_since(UNIX_EPOCH)
             .unwrap_or_default();
-        let (time, mut text) = (raft_over_mqtt::utc(now.as_secs()) + " | ", Vec::new());
+        let (time, mut text) = (
+            raft_over_mqtt::__private::utc(now.as_secs()) + " | ",
+            Vec::new(),
+        );
         for line in bytes.split_inclusive(|byte| *byte == b'\n') {
             if !std::mem::replace(&mut self.is_in_line, !line.ends_with(b"\n")) {
                 text.extend_from_slice(time.as_bytes());

@@ -163,7 +163,7 @@ impl Guarded {
             Instruction::Start => self.wake_watchdog(),
             Instruction::Demote { kill_at } => {
                 self.wake_watchdog();
-                self.expect_report_within(kill_at.since(raft_over_mqtt::now()));
+                self.expect_report_within(kill_at.since(raft_over_mqtt::coordination::now()));
             }
             Instruction::Kill => {
                 self.kill_group();
@@ -221,7 +221,7 @@ impl Guarded {
             Report::Gone => (self.group, self.give_up_at) = (None, None),
             Report::Demoting { kill_at } => {
                 self.give_up_at = None;
-                self.expect_report_within(kill_at.since(raft_over_mqtt::now()));
+                self.expect_report_within(kill_at.since(raft_over_mqtt::coordination::now()));
             }
             _ => {}
         }
@@ -309,7 +309,8 @@ impl Guarded {
         orphans.retain(|child| !self.earlier_children.contains(&child.pid));
         orphans.retain(|child| !descendants::helpers().contains(&child.pid));
         // The program may end because the peer is missing, while this node's fence command runs.
-        let fence = raft_over_mqtt::fence_process_group().and_then(|id| Pid::from_raw(id as i32));
+        let fence = raft_over_mqtt::__private::fence_process_group()
+            .and_then(|id| Pid::from_raw(id as i32));
         orphans.retain(|child| fence.is_none() || child.group != fence);
         descendants::kill_with_descendants(&orphans);
         for orphan in &orphans {

@@ -21,7 +21,7 @@
 //! The command's own pid stays taken from `Started` until the next `Start` or the end of the watchdog, which
 //! does not reap it before: so a signal to its group never meets a stranger.
 
-use raft_over_mqtt::Time;
+use raft_over_mqtt::coordination::Time;
 use rustix::process::{Pid, Signal};
 use service::Limits;
 

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::io;
 use std::time::Duration;
 
-use raft_over_mqtt::Time;
+use raft_over_mqtt::coordination::Time;
 use rustix::process::Signal;
 use signal_hook::iterator::backend::SignalDelivery;
 use signal_hook::iterator::exfiltrator::WithRawSiginfo;
@@ -83,7 +83,7 @@ impl Signals {
         loop {
             let pending = self.delivery.pending();
             let arrivals = pending.filter_map(|info| Arrival::new(info.si_signo, info.si_code));
-            let now = raft_over_mqtt::now();
+            let now = raft_over_mqtt::coordination::now();
             self.arrived
                 .extend(arrivals.filter(|arrival| self.repeats.counts(arrival.signal, now)));
             if let Some(arrival) = self.arrived.pop_front() {

@@ -68,7 +68,7 @@ impl Surroundings {
         let hidden = secrets.fold(output.to_owned(), |text, (_, value)| {
             text.replace(&value, "<hidden>")
         });
-        hide_assigned(&raft_over_mqtt::input::redact(&hidden))
+        hide_assigned(&raft_over_mqtt::__private::input::redact(&hidden))
     }
 
     /// The flag that passes the directory to a hidden command.

@@ -5,7 +5,10 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use raft_over_mqtt::{Cluster, Error, Kv, Outage, RaftNode, Timeout};
+use raft_over_mqtt::__private::Outage;
+use raft_over_mqtt::config::Timeout;
+use raft_over_mqtt::kv::Kv;
+use raft_over_mqtt::{Cluster, Error, RaftNode};
 
 use super::settings::{Settings, Wanted};
 use crate::exit::{Exit, Failure};

@@ -2,20 +2,28 @@
 //!
 //! Nothing is expanded or run. An error has the line's number but not its text, which may hold a secret.
 
-use std::path::PathBuf;
 #[cfg(target_os = "linux")]
-use std::{fs::File, io, os::fd::AsRawFd, path::Path};
+use std::fs::File;
+#[cfg(target_os = "linux")]
+use std::io;
+#[cfg(target_os = "linux")]
+use std::os::fd::AsRawFd;
+#[cfg(target_os = "linux")]
+use std::path::Path;
+use std::path::PathBuf;
 
-use raft_over_mqtt::input;
+use raft_over_mqtt::__private::input;
+#[cfg(target_os = "linux")]
+use rustix::fs::Mode;
+#[cfg(target_os = "linux")]
+use rustix::fs::OFlags;
 use serde::{Deserialize, Serialize};
 
 use super::args::account::variable;
 #[cfg(target_os = "linux")]
-use {
-    super::ownership,
-    crate::process::user::User,
-    rustix::fs::{Mode, OFlags},
-};
+use super::ownership;
+#[cfg(target_os = "linux")]
+use crate::process::user::User;
 
 /// The `env-file` of a section.
 #[derive(Clone, Debug, PartialEq)]

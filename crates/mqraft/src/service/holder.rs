@@ -3,10 +3,10 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use raft_over_mqtt::{
-    Action, Bytes, Error, KeyEvent, KeyRange, KeyValue, LOCK_HOLDERS, LeaseId, Queue, Session,
-    Transaction,
-};
+use raft_over_mqtt::__private::Queue;
+use raft_over_mqtt::coordination::Session;
+use raft_over_mqtt::kv::{Action, KeyEvent, KeyRange, KeyValue, LeaseId, Transaction};
+use raft_over_mqtt::{Bytes, Error, LOCK_HOLDERS};
 
 use super::settings::Settings;
 

@@ -5,7 +5,8 @@
 
 use std::time::Duration;
 
-use raft_over_mqtt::{ServiceEvent, short_line};
+use raft_over_mqtt::__private::short_line;
+use raft_over_mqtt::service::ServiceEvent;
 use serde_json::json;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;

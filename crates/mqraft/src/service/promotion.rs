@@ -8,7 +8,7 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
-use raft_over_mqtt::Time;
+use raft_over_mqtt::coordination::Time;
 use service::{Grant, Input, Limits, Repeat};
 
 use super::check::Environment;
@@ -109,7 +109,8 @@ impl Promotion {
 
     /// Runs `--on-demote`. Returns an input where that fails at once.
     pub(super) fn demote(&mut self) -> Option<Input> {
-        let kill_at = self.enter_demotion(raft_over_mqtt::now() + self.settings.demotion_limit());
+        let kill_at = self
+            .enter_demotion(raft_over_mqtt::coordination::now() + self.settings.demotion_limit());
         let error = self.ensure_watchdog().err();
         self.order(Instruction::Demote { kill_at });
         error.map(|error| {
@@ -256,7 +257,9 @@ impl Promotion {
         self.watchdog = None;
         let may_replace = std::mem::take(&mut self.may_replace);
         match self.stage {
-            Stage::Demoting { kill_at } if may_replace && raft_over_mqtt::now() < kill_at => {
+            Stage::Demoting { kill_at }
+                if may_replace && raft_over_mqtt::coordination::now() < kill_at =>
+            {
                 self.demote()
             }
             Stage::Demoting { .. } => {

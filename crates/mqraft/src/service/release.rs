@@ -3,7 +3,10 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use raft_over_mqtt::{Condition, Error, KeyRange, Kv, Queue, ServiceState, Target, Transaction};
+use raft_over_mqtt::__private::Queue;
+use raft_over_mqtt::Error;
+use raft_over_mqtt::kv::{Condition, KeyRange, Kv, Target, Transaction};
+use raft_over_mqtt::service::ServiceState;
 
 use super::address;
 use super::contact::AGAIN;
@@ -46,7 +49,7 @@ impl Orphaned {
                 format!("cannot remove the address, so it has to expire with the claim: {error}"),
             )
         })?;
-        let timeout = raft_over_mqtt::Timeout::overall(PATIENCE).or_longer();
+        let timeout = raft_over_mqtt::config::Timeout::overall(PATIENCE).or_longer();
         let client = connection.client(timeout).await?;
         let released = self.release_at(&client.kv(), settings, orphaned_at).await;
         client.close().await;
@@ -111,8 +114,9 @@ pub(super) async fn block_until_started(kv: &Kv, name: &str, why: &str) {
 
 async fn until_unblocked(kv: &Kv, name: &str) -> Result<(), Error> {
     let mut services = kv.watch_services().await?;
-    let is_blocked =
-        |it: &raft_over_mqtt::ServiceStatus| it.name == name && it.state == ServiceState::Blocked;
+    let is_blocked = |it: &raft_over_mqtt::service::ServiceStatus| {
+        it.name == name && it.state == ServiceState::Blocked
+    };
     while services.list().iter().any(is_blocked) {
         services.changed().await?;
     }

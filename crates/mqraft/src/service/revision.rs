@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use raft_over_mqtt::{Candidate, Kv};
+use raft_over_mqtt::kv::Kv;
+use raft_over_mqtt::service::Candidate;
 
 use super::config::Notice;
 use super::resolver::Resolver;

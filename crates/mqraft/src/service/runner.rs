@@ -4,7 +4,10 @@ use std::collections::VecDeque;
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use raft_over_mqtt::{Candidacy, Candidate, Cluster, SyncedDir, Time, watch};
+use raft_over_mqtt::__private::watch;
+use raft_over_mqtt::Cluster;
+use raft_over_mqtt::coordination::Time;
+use raft_over_mqtt::service::{Candidacy, Candidate, SyncedDir};
 use rustix::process::{Signal, kill_current_process_group};
 use service::{DEMOTION, Grant, Input, Limits, Machine, Output, Repeat, Rules, Verdict};
 
@@ -177,7 +180,7 @@ async fn run_in_cluster(
     tracing::info!("waiting for {}", settings.claim_in_words());
     let runner = Runner {
         machine,
-        stepped_at: raft_over_mqtt::now(),
+        stepped_at: raft_over_mqtt::coordination::now(),
         key_file: settings.key_file.clone().map(FollowedKeyFile::new),
         revisions: Revisions::listen(&settings),
         attachment,
@@ -266,7 +269,7 @@ impl Runner {
                 let words = self.output.last_words(&self.settings);
                 self.machine.state().placement_mut().set_output(&words);
             }
-            self.stepped_at = raft_over_mqtt::now();
+            self.stepped_at = raft_over_mqtt::coordination::now();
             let outputs = self.machine.step(input);
             self.end_checks_if_due();
             self.report_new_checks();

@@ -5,7 +5,7 @@
 
 use std::path::Path;
 
-use raft_over_mqtt::input;
+use raft_over_mqtt::__private::input;
 
 use super::args::RunArgs;
 use super::args::account::AccountArgs;

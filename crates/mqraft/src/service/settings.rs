@@ -6,7 +6,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raft_over_mqtt::{Candidacy, Claim, SyncedDir};
+use raft_over_mqtt::coordination::Claim;
+use raft_over_mqtt::service::{Candidacy, SyncedDir};
 use service::{GRACE, Repeat, Timing};
 
 use super::args::kind::KindArgs;
@@ -87,7 +88,7 @@ impl Settings {
 
     /// Opens the directory of `--sync-dir`.
     pub(super) fn open_files(&self, timing: Timing) -> Result<Option<SyncedDir>, Failure> {
-        let open = |mut settings: raft_over_mqtt::SyncSettings| {
+        let open = |mut settings: raft_over_mqtt::service::SyncSettings| {
             settings.is_warm = self.kind.on_promote.is_some() && !self.kind.is_outside();
             SyncedDir::open(settings, &self.name, &self.node, timing.ttl)
         };

@@ -2,8 +2,9 @@
 
 use std::path::Path;
 
-use raft_over_mqtt::input;
-use raft_over_mqtt::{Failover, KeyFile, KeyRing, Mqtt};
+use raft_over_mqtt::__private::input;
+use raft_over_mqtt::config::{Failover, KeyRing};
+use raft_over_mqtt::{KeyFile, Mqtt};
 
 use super::file::in_file;
 use super::layer::Layer;

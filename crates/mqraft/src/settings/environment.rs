@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
-use raft_over_mqtt::input;
+use raft_over_mqtt::__private::input;
 
 use super::duration::Span;
 use super::layer::Layer;

@@ -3,8 +3,8 @@
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use raft_over_mqtt::input::{self, InputError};
-use raft_over_mqtt::{DEFAULT_CLUSTER, DEFAULT_PREFIX};
+use raft_over_mqtt::__private::input::{self, InputError};
+use raft_over_mqtt::config::{DEFAULT_CLUSTER, DEFAULT_PREFIX};
 use toml::Spanned;
 use toml::de::{DeTable, DeValue};
 

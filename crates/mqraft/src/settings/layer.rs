@@ -5,9 +5,9 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use raft_over_mqtt::{
-    DEFAULT_CLUSTER, DEFAULT_PREFIX, Failover, Mqtt, NodeBuilder, WriteAccess, input,
-};
+use raft_over_mqtt::__private::input;
+use raft_over_mqtt::config::{DEFAULT_CLUSTER, DEFAULT_PREFIX, Failover, WriteAccess};
+use raft_over_mqtt::{Mqtt, NodeBuilder};
 
 use super::duration::Span as Time;
 use super::mqtt_version::MqttVersion as Version;

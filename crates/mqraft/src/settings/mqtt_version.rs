@@ -2,7 +2,8 @@
 
 use std::str::FromStr;
 
-use raft_over_mqtt::{Version, VersionError};
+use raft_over_mqtt::config::Version;
+use raft_over_mqtt::error::VersionError;
 use serde::{Deserialize, Deserializer, de};
 
 /// A [`Version`] by name: `5`, `3.1.1` or `auto`.

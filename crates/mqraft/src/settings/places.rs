@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::{env, io};
 
-use raft_over_mqtt::Name;
+use raft_over_mqtt::presence::Name;
 
 use crate::exit::Failure;
 

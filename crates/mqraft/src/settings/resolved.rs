@@ -3,10 +3,8 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use raft_over_mqtt::{
-    Autopilot, Client, HandOver, KeyRing, Mqtt, NodeBuilder, REQUEST_TIMEOUT, RaftNode, Timeout,
-    WriteAccess,
-};
+use raft_over_mqtt::config::{Autopilot, HandOver, KeyRing, REQUEST_TIMEOUT, Timeout, WriteAccess};
+use raft_over_mqtt::{Client, Mqtt, NodeBuilder, RaftNode};
 
 use super::broker::{keys, mqtt, no_broker};
 use super::duration::Span;

@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 use std::sync::LazyLock;
 
-use raft_over_mqtt::input;
+use raft_over_mqtt::__private::input;
 
 /// Groups of settings, as bits. A command takes the flags of some groups.
 pub(crate) mod group {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use clap::{Arg, ArgAction, ArgMatches, value_parser};
-use raft_over_mqtt::input;
+use raft_over_mqtt::__private::input;
 use serde::de::{self, Deserialize, DeserializeOwned, Deserializer, SeqAccess, Visitor};
 use toml::de::{Error as TomlError, ValueDeserializer};
 

@@ -2,7 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use raft_over_mqtt::{Client, NodeStatus};
+use raft_over_mqtt::Client;
+use raft_over_mqtt::admin::NodeStatus;
 
 /// The version that refuses the setting.
 const WITHOUT_DIRECT: &str = "0.1.0";

@@ -3,9 +3,8 @@
 use std::collections::BTreeMap;
 use std::io::{self, IsTerminal};
 
-use raft_over_mqtt::{
-    Absence, AgreedMembers, AgreedRole, ClusterFacts, ClusterVerdict, NodeStatus,
-};
+use raft_over_mqtt::admin::{Absence, ClusterFacts, ClusterVerdict, NodeStatus};
+use raft_over_mqtt::presence::{AgreedMembers, AgreedRole};
 use serde_json::{Value, json};
 
 use crate::output;
@@ -110,7 +109,9 @@ fn versions_line<'a>(nodes: impl IntoIterator<Item = (&'a str, &'a str)>) -> Opt
 
 /// A metric in a table: a node without one ranks behind all that have one, so it is no number.
 pub(crate) fn shown_metric(metric: Option<f64>) -> String {
-    if let Some(meaning) = metric.and_then(|it| raft_over_mqtt::Metric::new(it).ok()?.meaning()) {
+    if let Some(meaning) =
+        metric.and_then(|it| raft_over_mqtt::presence::Metric::new(it).ok()?.meaning())
+    {
         return meaning.to_owned();
     }
     match metric {

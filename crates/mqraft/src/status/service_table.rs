@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use raft_over_mqtt::{ServiceStatus, Standby, StandbyState};
+use raft_over_mqtt::service::{ServiceStatus, Standby, StandbyState};
 pub(crate) use service::ago;
 
 use crate::output::{self, printable};

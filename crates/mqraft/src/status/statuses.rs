@@ -2,7 +2,10 @@
 
 use std::time::Duration;
 
-use raft_over_mqtt::{AgreedMembers, Client, ClusterFacts, ClusterLevel, NodeStatus, Services};
+use raft_over_mqtt::Client;
+use raft_over_mqtt::admin::{ClusterFacts, ClusterLevel, NodeStatus};
+use raft_over_mqtt::presence::AgreedMembers;
+use raft_over_mqtt::service::Services;
 
 use super::service_table::now_ms;
 use crate::exit::Failure;

@@ -281,11 +281,21 @@ impl RaftNode {
         answered.await.map_err(|_| Error::Closed)
     }
 
-    /// Polls all nodes, and returns the facts for a verdict. It reads no services.
+    /// Polls all nodes, and returns the facts for a [verdict](crate::admin::ClusterFacts::verdict).
+    ///
+    /// This needs no leader, so it leaves the services to you:
+    ///
+    /// ```no_run
+    /// # async fn example(node: raft_over_mqtt::RaftNode, unix_ms: u64) -> raft_over_mqtt::Result<()> {
+    /// let mut facts = node.cluster_facts().await?;
+    /// facts.services = node.kv().services().await.ok().map(|all| all.list());
+    /// println!("{}", facts.verdict(unix_ms));
+    /// # Ok(())
+    /// # }
+    /// ```
     ///
     /// # Errors
     /// Fails if the node has stopped.
-    #[doc(hidden)]
     pub async fn cluster_facts(&self) -> Result<::service::ClusterFacts> {
         let (answer, answered) = oneshot::channel();
         self.send(Command::ClusterFacts(answer)).await?;

@@ -109,7 +109,7 @@ async fn abandoned_names_lose_their_statuses_and_directories_but_no_keys() {
         statuses() <= 10
     })
     .await;
-    raft_over_mqtt::remove_abandoned(dir.path());
+    raft_over_mqtt::__private::remove_abandoned(dir.path());
     assert_eq!(
         ["keeper", "gw-1", "job-0", "job-11"].map(|it| dir.path().join(it).exists()),
         [true, true, false, true]

@@ -17,7 +17,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use raft_over_mqtt::broker::EmbeddedBroker;
-use raft_over_mqtt::{AgreedMembers, Client, Kv, Mqtt};
+use raft_over_mqtt::kv::Kv;
+use raft_over_mqtt::presence::AgreedMembers;
+use raft_over_mqtt::{Client, Mqtt};
 use rustix::process::{Pid, test_kill_process};
 use tempfile::TempDir;
 use tokio::sync::{Mutex, OwnedMutexGuard, mpsc, watch};

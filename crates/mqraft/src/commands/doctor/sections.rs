@@ -1,6 +1,6 @@
 //! The rights on the broker that the sections `[service.NAME]` need beyond those of their node.
 
-use raft_over_mqtt::TopicWatch;
+use raft_over_mqtt::__private::TopicWatch;
 use raft_over_mqtt::doctor::{Access, Right, Rights};
 
 use crate::exit::Failure;

@@ -6,7 +6,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use raft_over_mqtt::input;
+use raft_over_mqtt::__private::input;
 
 use super::cluster_key::Key;
 use super::config_file;

@@ -16,7 +16,8 @@ use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use raft_over_mqtt::{Mqtt, input};
+use raft_over_mqtt::__private::input;
+use raft_over_mqtt::Mqtt;
 use serde_json::json;
 
 use crate::commands::question::ask;

@@ -1,10 +1,9 @@
 //! A node that systemd starts: how it is started, and files that it could not read where they are.
 
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
-use raft_over_mqtt::input;
+use raft_over_mqtt::__private::input;
 
 use super::paths::{cannot, for_shell};
 use crate::exit::Failure;

@@ -18,7 +18,8 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use data_encoding::BASE32_NOPAD;
-use raft_over_mqtt::{KeyFile, input};
+use raft_over_mqtt::__private::input;
+use raft_over_mqtt::KeyFile;
 use serde::{Deserialize, Serialize};
 
 use crate::commands::init::{shared_brokers, shared_proxy};

@@ -4,8 +4,8 @@ use std::io::{self, IsTerminal};
 use std::path::Path;
 
 use clap::Args;
-use raft_over_mqtt::DisconnectReason::{ConnectTimeout, Unreachable};
 use raft_over_mqtt::doctor::Finding;
+use raft_over_mqtt::error::DisconnectReason::{ConnectTimeout, Unreachable};
 
 use super::broker::Examined;
 use super::invitation::{Invitation, Login, Tiebreaker};

@@ -5,7 +5,7 @@ use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use raft_over_mqtt::short_line;
+use raft_over_mqtt::__private::short_line;
 use serde_json::{Value, json};
 
 use super::transcript::Transcript;

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use raft_over_mqtt::{Client, ClusterFacts, ClusterVerdict, REQUEST_TIMEOUT, Timeout};
+use raft_over_mqtt::Client;
+use raft_over_mqtt::admin::{ClusterFacts, ClusterVerdict};
+use raft_over_mqtt::config::{REQUEST_TIMEOUT, Timeout};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 

@@ -3,7 +3,7 @@
 use std::io::{self, IsTerminal};
 use std::time::Duration;
 
-use raft_over_mqtt::Failover;
+use raft_over_mqtt::config::Failover;
 
 use crate::commands::init::offers;
 use crate::commands::question::confirm;

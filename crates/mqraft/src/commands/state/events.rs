@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use clap::Args;
-use raft_over_mqtt::reserved::NODES;
-use raft_over_mqtt::{KeyEvent, KeyRange};
+use raft_over_mqtt::__private::reserved::NODES;
+use raft_over_mqtt::kv::{KeyEvent, KeyRange};
 use serde_json::{Value, json};
 
 use crate::commands::service_history::print_event;

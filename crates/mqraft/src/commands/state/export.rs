@@ -3,7 +3,8 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use raft_over_mqtt::{Error, Imported, KeyLine, KeyRange};
+use raft_over_mqtt::Error;
+use raft_over_mqtt::kv::{Imported, KeyLine, KeyRange};
 use serde_json::json;
 
 use super::source::{self, check_key};

@@ -4,10 +4,11 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
-use raft_over_mqtt::{
-    Action, ActionResult, Bytes, Error, KeyRange, Kv, LeaseId, MAX_VALUE, RangeReading,
-    RangeRequest, Reading, Transaction, Write, Written,
+use raft_over_mqtt::kv::{
+    Action, ActionResult, KeyRange, Kv, LeaseId, MAX_VALUE, RangeReading, RangeRequest, Reading,
+    Transaction, Write, Written,
 };
+use raft_over_mqtt::{Bytes, Error};
 use serde_json::{Map, Value, json};
 
 use super::export::{Export, Import};
@@ -218,7 +219,7 @@ impl List {
             && all.pairs.len() < wanted
             && let Some(last) = all.pairs.last()
         {
-            request.after = Some(raft_over_mqtt::Value(last.key.clone()));
+            request.after = Some(raft_over_mqtt::kv::Value(last.key.clone()));
             request.limit = limit.map_or(0, |limit| limit - all.pairs.len() as u32);
             let next = kv.range(request.clone()).await?;
             all.pairs.extend(next.pairs);
@@ -293,7 +294,7 @@ async fn delete_prefix(kv: &Kv, prefix: String, format: Format) -> Result<(), Fa
         let beyond = [&last.key[..], &[0]].concat();
         let delete = Action::Delete(KeyRange::Interval {
             from: first.key.clone(),
-            to: Some(raft_over_mqtt::Value(beyond.into())),
+            to: Some(raft_over_mqtt::kv::Value(beyond.into())),
         });
         let transaction = Transaction::of([delete]);
         let done = kv.transact(transaction).await?;

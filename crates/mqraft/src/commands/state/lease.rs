@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use clap::Subcommand;
-use raft_over_mqtt::{Error, Granted, Kv, LEASE_TTL_MS, LOCK_HOLDERS, LeaseId};
+use raft_over_mqtt::kv::{Granted, Kv, LEASE_TTL_MS, LeaseId};
+use raft_over_mqtt::{Error, LOCK_HOLDERS};
 use serde_json::json;
 
 use crate::context::Context;
@@ -149,13 +150,13 @@ async fn keep_alive(kv: &Kv, lease: LeaseId, once: bool, format: Format) -> Resu
                 }
                 until = Some(granted.until());
                 // The time that the answer took counts.
-                let left = granted.until().since(raft_over_mqtt::now());
+                let left = granted.until().since(raft_over_mqtt::coordination::now());
                 let ttl = Duration::from_millis(granted.grant.ttl_ms);
                 tokio::time::sleep(left.saturating_sub(ttl * 2 / 3).max(ttl / 12)).await;
             }
             // While the lease may be alive, the next try may reach a leader.
             Err(Error::TimedOut(_) | Error::Busy)
-                if until.is_some_and(|until| raft_over_mqtt::now() < until) => {}
+                if until.is_some_and(|until| raft_over_mqtt::coordination::now() < until) => {}
             Err(error) => return Err(gone(lease.0)(error)),
         }
     }

@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use clap::Args;
-use raft_over_mqtt::{Kv, Session};
+use raft_over_mqtt::coordination::Session;
+use raft_over_mqtt::kv::Kv;
 use serde_json::{Map, json};
 
 use crate::context::Context;

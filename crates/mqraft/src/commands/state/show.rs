@@ -1,6 +1,6 @@
 //! Keys, values and changes as text and JSON.
 
-use raft_over_mqtt::{KeyEvent, KeyValue};
+use raft_over_mqtt::kv::{KeyEvent, KeyValue};
 use serde_json::{Map, Value, json};
 
 use crate::output;

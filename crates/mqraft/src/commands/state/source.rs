@@ -4,7 +4,8 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
-use raft_over_mqtt::{KeyRange, input};
+use raft_over_mqtt::__private::input;
+use raft_over_mqtt::kv::KeyRange;
 
 use crate::exit::Failure;
 

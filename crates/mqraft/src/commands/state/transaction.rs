@@ -3,7 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use raft_over_mqtt::{ActionResult, Transaction, TransactionDocument, input};
+use raft_over_mqtt::__private::{TransactionDocument, input};
+use raft_over_mqtt::kv::{ActionResult, Transaction};
 use serde_json::{Value, json};
 
 use super::show;

@@ -4,7 +4,8 @@ use std::ffi::OsString;
 use std::process::Stdio;
 
 use clap::Args;
-use raft_over_mqtt::{Bytes, Error, KeyEvent, KeyRange};
+use raft_over_mqtt::kv::{KeyEvent, KeyRange};
+use raft_over_mqtt::{Bytes, Error};
 use tokio::io::AsyncWriteExt;
 
 use super::show;

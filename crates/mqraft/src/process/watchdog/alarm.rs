@@ -5,7 +5,8 @@ use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
-use raft_over_mqtt::{Time, nap};
+use raft_over_mqtt::__private::nap;
+use raft_over_mqtt::coordination::Time;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use rustix::time::{
     Itimerspec, TimerfdClockId, TimerfdFlags, TimerfdTimerFlags, timerfd_create, timerfd_settime,
@@ -64,8 +65,9 @@ impl Alarm {
     /// The timer runs on the clock that counts suspend, so that it fires at once afterwards; as NTP may
     /// slew that one, the time is looked at before it has passed.
     fn set_timer(&self, deadline: Option<Time>) {
-        let left =
-            deadline.map(|at| nap(at.since(raft_over_mqtt::now())).max(Duration::from_micros(1)));
+        let left = deadline.map(|at| {
+            nap(at.since(raft_over_mqtt::coordination::now())).max(Duration::from_micros(1))
+        });
         let spec = Itimerspec {
             it_interval: timespec(Duration::ZERO),
             // Zero disarms the timer.

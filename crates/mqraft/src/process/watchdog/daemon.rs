@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use raft_over_mqtt::Time;
+use raft_over_mqtt::coordination::Time;
 
 /// How long after its start a program can still put itself into the background. Short, because a job
 /// that leaves an ssh-agent behind looks the same.

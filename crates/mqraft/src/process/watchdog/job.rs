@@ -9,7 +9,7 @@ use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::Stdio;
 
-use raft_over_mqtt::Time;
+use raft_over_mqtt::coordination::Time;
 use rustix::process::{Pid, PidfdFlags, Signal, kill_process, kill_process_group, pidfd_open};
 use service::Limits;
 
@@ -85,7 +85,7 @@ impl Job {
             foreign: setup.foreign,
             leader_code: None,
             daemon: match setup.follows_daemon {
-                true => Daemon::possible(raft_over_mqtt::now()),
+                true => Daemon::possible(raft_over_mqtt::coordination::now()),
                 false => Daemon::No,
             },
             last_code: 0,
@@ -216,7 +216,7 @@ impl Job {
             true => Daemon::No,
             false => self
                 .daemon
-                .step(leader_code, self.left, raft_over_mqtt::now()),
+                .step(leader_code, self.left, raft_over_mqtt::coordination::now()),
         };
         if self.daemon != Daemon::No {
             let is_new = self.daemon == Daemon::Running && !was_daemon;

@@ -38,7 +38,7 @@ use std::os::fd::OwnedFd;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use raft_over_mqtt::Time;
+use raft_over_mqtt::coordination::Time;
 use rustix::process::{Pid, Signal};
 use service::Limits;
 
@@ -142,8 +142,12 @@ impl Watchdog {
                 self.obey(order);
             }
             self.watch_program();
-            if self.control.is_closed() || raft_over_mqtt::now() >= self.limits.term_at {
-                self.demote(raft_over_mqtt::now() + Duration::from_micros(self.args.grace_us));
+            if self.control.is_closed()
+                || raft_over_mqtt::coordination::now() >= self.limits.term_at
+            {
+                self.demote(
+                    raft_over_mqtt::coordination::now() + Duration::from_micros(self.args.grace_us),
+                );
             }
             self.watch_demotion();
             if self.control.is_closed() && self.job().is_none() {
@@ -184,7 +188,8 @@ impl Watchdog {
     fn start(&mut self) {
         self.release_pid();
         self.last_words.clear();
-        let is_in_time = !self.control.is_closed() && raft_over_mqtt::now() < self.limits.term_at;
+        let is_in_time =
+            !self.control.is_closed() && raft_over_mqtt::coordination::now() < self.limits.term_at;
         let setup = Setup {
             stdin: self.stdin.as_ref(),
             stderr: self.outputs.first(),
@@ -236,7 +241,7 @@ impl Watchdog {
         let Phase::Program(job) = &mut self.phase else {
             return;
         };
-        let now = raft_over_mqtt::now();
+        let now = raft_over_mqtt::coordination::now();
         let Some(due) = job.next_limit(self.limits) else {
             return;
         };
@@ -298,7 +303,7 @@ impl Watchdog {
             return;
         };
         let Demotion { job, kill_at, .. } = demotion;
-        if raft_over_mqtt::now() >= *kill_at && !job.is_killed() {
+        if raft_over_mqtt::coordination::now() >= *kill_at && !job.is_killed() {
             job.kill();
             let words = "killed the --on-demote command: it took longer than --grace";
             self.last_words.push(words.to_owned());

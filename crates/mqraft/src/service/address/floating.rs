@@ -4,9 +4,11 @@ use std::convert::Infallible;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use raft_over_mqtt::{
-    Action, Bytes, Candidate, Error, Fence, KeyRange, SERVICES, Time, sleep_until,
-};
+use raft_over_mqtt::__private::SERVICES;
+use raft_over_mqtt::coordination::{Fence, Time, sleep_until};
+use raft_over_mqtt::kv::{Action, KeyRange};
+use raft_over_mqtt::service::Candidate;
+use raft_over_mqtt::{Bytes, Error};
 use service::Timing;
 
 use super::changes::{Changed, Changes};
@@ -51,7 +53,7 @@ impl Floating {
         let theirs =
             Duration::from_micros(stored.map_or(0, |pair| parse(&pair.value).unwrap_or(u64::MAX)))
                 .min(gone_after(LONGEST));
-        if raft_over_mqtt::now() < won_at + theirs {
+        if raft_over_mqtt::coordination::now() < won_at + theirs {
             tracing::info!("waiting {theirs:?} for the address to expire on the last machine");
             sleep_until(won_at + theirs).await;
         }
@@ -78,7 +80,8 @@ impl Floating {
         loop {
             let (held, changed) = (Arc::clone(&self.held), changed.clone());
             let (session, lifetimes) = (self.fence.session().clone(), self.lifetimes);
-            let allowed = move || lifetimes.allowed(raft_over_mqtt::now(), session.until()?);
+            let allowed =
+                move || lifetimes.allowed(raft_over_mqtt::coordination::now(), session.until()?);
             let refreshed =
                 tokio::task::spawn_blocking(move || lock(&held).refresh(&changed, allowed));
             if let Some(refreshed) = refreshed.await.map_err(|error| error.to_string())?? {

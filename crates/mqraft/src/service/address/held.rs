@@ -4,7 +4,7 @@
 use std::io;
 use std::time::Duration;
 
-use raft_over_mqtt::now;
+use raft_over_mqtt::coordination::now;
 
 use super::changes::Changed;
 use super::frames;

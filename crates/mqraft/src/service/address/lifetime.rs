@@ -11,7 +11,7 @@
 
 use std::time::Duration;
 
-use raft_over_mqtt::Time;
+use raft_over_mqtt::coordination::Time;
 use service::Timing;
 
 /// The longest lifetime, in seconds. An address with a longer one is not ours.

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use raft_over_mqtt::Time;
+use raft_over_mqtt::coordination::Time;
 
 use super::frames::Mac;
 

@@ -2,7 +2,7 @@
 
 use clap::builder::PossibleValuesParser;
 use clap::{Args, ValueEnum};
-use raft_over_mqtt::{Candidacy, DEFAULT_PRIORITY};
+use raft_over_mqtt::service::{Candidacy, DEFAULT_PRIORITY};
 
 use crate::service::args::keys;
 use crate::service::args::kind::KindArgs;

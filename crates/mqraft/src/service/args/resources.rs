@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use raft_over_mqtt::{ExcludePattern, SyncSettings};
+use raft_over_mqtt::service::{ExcludePattern, SyncSettings};
 use rustix::fs::Access;
 
 use crate::exit::Failure;

@@ -137,7 +137,7 @@ impl RunArgs {
         let failover = layer
             .failover
             .as_ref()
-            .map(|time| raft_over_mqtt::Failover::new(time.0));
+            .map(|time| raft_over_mqtt::config::Failover::new(time.0));
         candidacy.has_check = self.checks.checks_program();
         candidacy.has_trial = !self.checks.sets_start() && self.kind.promote_timeout.is_none();
         candidacy.lacks_directory = !self.resources.has_files();
@@ -165,7 +165,9 @@ impl RunArgs {
             blocks_on_unconfirmed_stop: self.service.blocks_on_unconfirmed_stop(),
             candidacy: Some(candidacy),
             checks,
-            failover: failover.transpose()?.map(raft_over_mqtt::Failover::time),
+            failover: failover
+                .transpose()?
+                .map(raft_over_mqtt::config::Failover::time),
             grace: self.grace.map(|grace| grace.0),
             ttl: self.ttl.map(|ttl| ttl.0),
             repeat: if self.once {

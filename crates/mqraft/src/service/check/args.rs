@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use clap::Args;
-use raft_over_mqtt::{CheckRules, Mqtt};
+use raft_over_mqtt::__private::CheckRules;
+use raft_over_mqtt::Mqtt;
 
 use super::shell::warn_of_ancestors;
 use super::spec::Spec;

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use raft_over_mqtt::short_line;
+use raft_over_mqtt::__private::short_line;
 use rustix::process::{Pid, Signal};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};

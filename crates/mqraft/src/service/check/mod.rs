@@ -22,7 +22,7 @@ mod spec;
 
 use std::time::Duration;
 
-use raft_over_mqtt::{Time, now, sleep_until};
+use raft_over_mqtt::coordination::{Time, now, sleep_until};
 use service::{CheckRules, Finding, Pulse, Verdict};
 
 pub(crate) use args::{CheckArgs, Checks};

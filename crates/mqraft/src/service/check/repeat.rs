@@ -3,9 +3,10 @@
 use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 
-use raft_over_mqtt::{
-    CheckRules, Finding, Heard, Mqtt, Outage, Tally, Time, TopicWatch, now, short_line,
-};
+use raft_over_mqtt::__private::{CheckRules, Heard, Outage, Tally, TopicWatch, short_line};
+use raft_over_mqtt::Mqtt;
+use raft_over_mqtt::coordination::{Time, now};
+use service::Finding;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep_until, timeout};

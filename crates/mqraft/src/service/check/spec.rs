@@ -4,7 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use http_types::Uri;
-use raft_over_mqtt::{TopicWatch, short_line};
+use raft_over_mqtt::__private::{TopicWatch, short_line};
 
 use crate::service::address::Address;
 

@@ -3,7 +3,10 @@
 use std::convert::Infallible;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use raft_over_mqtt::{Candidate, Error, Held, Kv, LockToken, MoveReason, Time};
+use raft_over_mqtt::Error;
+use raft_over_mqtt::coordination::{Held, LockToken, Time};
+use raft_over_mqtt::kv::Kv;
+use raft_over_mqtt::service::{Candidate, MoveReason};
 use service::{GRACE, Grant, Input, Timing};
 
 use super::{ReceiverGone, Task};
@@ -144,7 +147,7 @@ impl Task {
     fn is_outgrown(&self, held: &Held, until: Time) -> bool {
         let ttl = held.session().ttl();
         let timing = Timing { ttl, ..self.timing };
-        let is_late = raft_over_mqtt::now() >= timing.limits(until).term_at;
+        let is_late = raft_over_mqtt::coordination::now() >= timing.limits(until).term_at;
         let is_election = self.settings.claim == Wanted::Election;
         is_election
             && is_late

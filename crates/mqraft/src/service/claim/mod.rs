@@ -14,9 +14,12 @@ mod ttl_warning;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use raft_over_mqtt::{
-    Candidate, Contender, Error, ErrorKind, Held, Kv, Outage, Progress, Session, Timeout,
-};
+use raft_over_mqtt::__private::Outage;
+use raft_over_mqtt::config::Timeout;
+use raft_over_mqtt::coordination::{Contender, Held, Progress, Session};
+use raft_over_mqtt::kv::Kv;
+use raft_over_mqtt::service::Candidate;
+use raft_over_mqtt::{Error, ErrorKind};
 use service::{Input, Timing};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::Instant;

@@ -11,7 +11,7 @@ use std::time::{Duration, SystemTime};
 use clap::builder::ValueParser;
 use clap::error::{ContextKind, ErrorKind};
 use clap::{Arg, ArgAction, Args, Command};
-use raft_over_mqtt::Queue;
+use raft_over_mqtt::__private::Queue;
 use service::Reservation;
 use tracing::subscriber::{NoSubscriber, with_default};
 
@@ -260,7 +260,7 @@ pub(super) fn bar_rivals(wanted: &mut [Definition], running: &[Definition]) {
 }
 
 /// A mistake in a section.
-#[derive(Debug)]
+#[derive(Debug, PartialEq)]
 pub(crate) struct SectionError {
     line: usize,
     service: String,
@@ -523,7 +523,11 @@ mod tests {
             check_env_file(&all[1], &all, Path::new("/no/such"))
         };
         let why = check("d/b.env").unwrap_err();
-        assert!(why.starts_with("line 4: [service.b]: `env-file`"), "{why}");
+        assert!(
+            why.to_string()
+                .starts_with("line 4: [service.b]: `env-file`"),
+            "{why}"
+        );
         assert_eq!(check("d.env"), Ok(()));
     }
 

@@ -26,8 +26,9 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use raft_over_mqtt::Problem;
-use raft_over_mqtt::{RaftNode, short_line};
+use raft_over_mqtt::__private::short_line;
+use raft_over_mqtt::RaftNode;
+use raft_over_mqtt::admin::Problem;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;

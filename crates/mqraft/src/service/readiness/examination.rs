@@ -4,7 +4,7 @@
 
 use std::path::Path;
 
-use raft_over_mqtt::input::redact;
+use raft_over_mqtt::__private::input::redact;
 
 use super::needs::Need;
 use super::{Subject, all_shell_lines, hazards, sync_dir};

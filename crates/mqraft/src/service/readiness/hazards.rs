@@ -4,7 +4,7 @@ use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 
-use raft_over_mqtt::input;
+use raft_over_mqtt::__private::input;
 use rustix::process::geteuid;
 
 use super::all_shell_lines;

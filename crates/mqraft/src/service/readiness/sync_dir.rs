@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use raft_over_mqtt::SyncSettings;
+use raft_over_mqtt::service::SyncSettings;
 use rustix::fs::Access;
 use service::files::{MAX_SYNCED_ENTRIES, OWN_FOLDER};
 

@@ -2,7 +2,8 @@
 
 use std::convert::Infallible;
 
-use raft_over_mqtt::{Candidate, Progress, Session};
+use raft_over_mqtt::coordination::{Progress, Session};
+use raft_over_mqtt::service::Candidate;
 use tokio::time::{sleep, timeout};
 
 use super::{INTERVAL, must_be_startable};

@@ -16,7 +16,10 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raft_over_mqtt::{Candidate, Error, Fence, Outage, SyncedDir};
+use raft_over_mqtt::__private::Outage;
+use raft_over_mqtt::Error;
+use raft_over_mqtt::coordination::Fence;
+use raft_over_mqtt::service::{Candidate, SyncedDir};
 use service::Timing;
 use tokio::sync::{Mutex, watch};
 use tokio::task::JoinSet;
@@ -202,7 +205,7 @@ impl Resources {
         mut addresses: Option<&mut Floating>,
         mut files: Option<&mut SyncedDir>,
     ) {
-        let (won_at, mut pause) = (raft_over_mqtt::now(), AGAIN);
+        let (won_at, mut pause) = (raft_over_mqtt::coordination::now(), AGAIN);
         // The program of a lost claim may still be dying.
         self.program_over().await;
         loop {

@@ -6,7 +6,7 @@ use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use raft_over_mqtt::{Pause, Program};
+use raft_over_mqtt::__private::{Pause, Program};
 use rustix::process::{Pid, Signal};
 use tokio::sync::watch;
 

@@ -1,0 +1,23 @@
+//! Internals that `mqraft` and the packages need. These paths may change in any release.
+
+pub use crate::brokers::topic_watch::{Heard, TopicWatch};
+pub use crate::clock::nap;
+pub use crate::doctor::probe::{Probe, Probed};
+pub use crate::files::archive::{check_snapshot_path, is_unused_data_dir, replace_file};
+pub use crate::handle::builder::STALL_TIMEOUT;
+pub use crate::handle::worker::Worker;
+pub use crate::json_api::{JsonApi, JsonChanges, JsonReply};
+pub use crate::log::outage::Outage;
+pub use crate::log::stderr::WarningLimit;
+pub use crate::runtime::abandoned::remove_abandoned;
+pub use crate::runtime::fence::fence_process_group;
+#[cfg(all(unix, feature = "sync-dir"))]
+pub use crate::service::files::{Pause, Program};
+pub use crate::service::resources::ServiceResources;
+pub use crate::terms::{Language, in_own_terms};
+pub use ::integrations::{Data, MAX_REQUEST as MAX_JSON_REQUEST, TransactionDocument};
+pub use ::service::{CheckRules, SERVICES, Tally, short_line};
+pub use mqtt::input;
+pub use replica::{Excess, Queue, Survey, reserved, utc};
+pub use store::leave_to_owner;
+pub use tokio::sync::watch;
