@@ -27,7 +27,7 @@ pub struct Failure {
     waited: Option<std::time::Duration>,
     /// The end of the message. Names of options and functions stand in braces, as JavaScript spells them.
     #[serde(skip)]
-    names: String,
+    names: Box<str>,
 }
 
 /// Spells an option or a function of JavaScript in the caller's language: `clusterKey`, or `insecure: true`.
@@ -42,7 +42,7 @@ impl Failure {
             missing: Vec::new(),
             locked: false,
             waited: None,
-            names: String::new(),
+            names: Box::default(),
         }
     }
 

@@ -4,12 +4,11 @@
 //! past the checksum and the replay window, to where they are read.
 
 use bytes::Bytes;
+use protocol::channel::frame::{Destination, HEADER, OLDEST, Sealer, VERSION};
+use protocol::channel::keys::{ClusterId, Incarnation, KeyRing};
+use protocol::name::Name;
+use protocol::wire::{Body, Formation, Handshake, from_slice, to_vec};
 use raft::{Message, NodeKey};
-
-use crate::channel::frame::{Destination, HEADER, OLDEST, Sealer, VERSION};
-use crate::channel::keys::{ClusterId, Incarnation, KeyRing};
-use crate::name::Name;
-use crate::wire::{Body, Formation, Handshake, from_slice, to_vec};
 
 /// Without a key a frame ends in a CRC-32.
 const CHECKSUM: usize = 4;

@@ -6,47 +6,34 @@
 //! `raft-over-mqtt` library provides those in production, and the simulator does in tests.
 //!
 //! - `replica` combines the modules below into a node. Start there.
-//! - `wire` defines the messages.
-//! - `channel` encrypts messages and rejects replays.
 //! - `formation` creates a new cluster.
 //! - `split_brain` handles a second cluster, or a diverged log, under the same name.
 //! - `presence` tracks which nodes are online.
 //! - `pair` lets one of two voters continue when the other fails.
-//! - `state` is the replicated key-value store, with its leases and snapshots.
 //! - `client` tracks pending requests and watches. [`Client`] uses a cluster without being a node.
+//!
+//! The messages, their encryption and the replicated state are in the [`protocol`] crate. Those of
+//! its types that this crate's interface uses are exported here too.
 //!
 //! The `service` and `integrations` crates build on this one.
 
-mod channel;
 mod client;
 mod clock;
 mod failover;
 mod formation;
 #[cfg(fuzzing)]
 pub mod fuzzing;
-mod hash;
-mod name;
 mod pair;
 mod presence;
 mod replica;
 mod service_records;
 mod split_brain;
-mod state;
 mod stored_hint;
-mod tags;
 #[cfg(test)]
 mod tests;
-mod topic;
 mod trouble;
 mod utc;
-mod wire;
 
-pub use channel::endpoint::{Announced, Publish};
-pub use channel::frame::{FrameError, HEADER, MAX_FRAME, VERSION};
-pub use channel::keys::{ClusterId, ClusterKey, Incarnation, KEY_BYTES, KeyError, KeyRing, hex};
-pub use channel::link::{Link, Session};
-pub use channel::peers::MAX_PEERS;
-pub use channel::refused::Refused;
 pub use client::requests::Token;
 pub use client::{
     Client, ClientEffect, ClientEvent, ClientInput, ClientPlan, is_for_client, is_from_client,
@@ -55,52 +42,60 @@ pub use clock::{SteadyClock, SystemClocks};
 pub use failover::{Failover, FailoverError};
 pub use formation::Plan;
 pub use formation::evidence::KeysOnDisk;
-pub use hash::{digest, sha256};
-pub use name::{MAX_NAME, Metric, MetricError, Name, NameError};
 pub use pair::{Loss, PairEvent};
 pub use presence::agreed::{Agreed, AgreedNode, AgreedRole};
 pub use presence::observer::{Observer, ObserverInput};
 pub use presence::session_plan::SessionPlan;
 pub use presence::survey::Survey;
 pub use presence::{ActiveNode, Interest, MAX_NODES, PresenceEvent, PresenceRole};
-pub use replica::{
-    Autopilot, Availability, Backlog, Bequest, Config, Effect, Environment, Event, HandOver, Input,
-    LeaderTask, Limit, Part, RecordLease, Replica, Sizes, StartError, StopReason, TaskEnd,
-    TooShort, TransferReason, VoterState, Work, WorkEnd, WorkHistory, WorkRecord, WriteId,
+pub use protocol::channel::endpoint::{Announced, Publish};
+pub use protocol::channel::frame::{FrameError, HEADER, MAX_FRAME, VERSION};
+pub use protocol::channel::keys::{
+    ClusterId, ClusterKey, Incarnation, KEY_BYTES, KeyError, KeyRing, hex,
 };
-pub use service_records::ServiceRecords;
-pub use state::bounds::{
+pub use protocol::channel::link::{Link, Session};
+pub use protocol::channel::peers::MAX_PEERS;
+pub use protocol::channel::refused::Refused;
+pub use protocol::hash::{digest, sha256};
+pub use protocol::name::{MAX_NAME, Metric, MetricError, Name, NameError};
+pub use protocol::state::bounds::{
     Bounds, KEPT_BYTES, MAX_HISTORY, MAX_HISTORY_BYTES, MAX_STATE_BYTES, SNAPSHOT_BYTES,
 };
-pub use state::leases::{MAX_LEASE_KEYS, MAX_LEASES};
-pub use state::pair::PAIR_OVERHEAD;
-pub use state::queue::{MAX_LOCK_NAME, Queue};
-pub use state::reserved::{self, DRAINS, FILES, SERVICES};
-pub use state::restore::{FoundError, Founder, Founding, Survivor};
-pub use state::sessions::{MAX_SESSIONS, MAX_SESSIONS_BYTES};
-pub use state::snapshot_file::{Download, SavedError, SavedSnapshot};
-pub use state::store::Store;
-pub use state::tokens::{INDEX_RAISE, LEAST_TERM_RAISE, TERM_RAISE, WallClock};
-pub use state::{
+pub use protocol::state::leases::{MAX_LEASE_KEYS, MAX_LEASES};
+pub use protocol::state::pair::PAIR_OVERHEAD;
+pub use protocol::state::queue::{MAX_LOCK_NAME, Queue};
+pub use protocol::state::reserved::{self, DRAINS, FILES, SERVICES};
+pub use protocol::state::restore::{FoundError, Founder, Founding, Survivor};
+pub use protocol::state::sessions::{MAX_SESSIONS, MAX_SESSIONS_BYTES};
+pub use protocol::state::snapshot_file::{Download, SavedError, SavedSnapshot};
+pub use protocol::state::store::Store;
+pub use protocol::state::tokens::{INDEX_RAISE, LEAST_TERM_RAISE, TERM_RAISE, WallClock};
+pub use protocol::state::{
     Action, ActionResult, Comparison, Condition, Cursor, KeyEvent, KeyRange, KeyValue,
     LEASE_TTL_MS, LeaseGrant, LeaseId, LeaseStatus, MAX_ACTIONS, MAX_ANSWER_BYTES, MAX_DELETED,
     MAX_LOOKED_AT, MAX_TRANSACTION_READ, NODES, RESERVED, RangeReading, RangeRequest, Target,
     Transacted, Transaction, Watched,
 };
-pub use tags::{MAX_TAG_KEY, MAX_TAG_VALUE, MAX_TAGS, TagError, Tags};
-pub use topic::{
+pub use protocol::tags::{MAX_TAG_KEY, MAX_TAG_VALUE, MAX_TAGS, TagError, Tags};
+pub use protocol::topic::{
     OtherPrefixError, PrefixError, Topic, TopicLengthError, Topics, check_other_prefix, name_in,
 };
-pub use trouble::{Trouble, Undecided};
-pub use utc::utc;
-pub use wire::local;
-pub use wire::{
+pub use protocol::wire::local;
+pub use protocol::wire::{
     Answer, Change, Excess, Export, Formation, GatherHint, Gatherings, Holds, LeaseChoice, MAX_KEY,
     MAX_TRANSACTION, MAX_VALUE, Member, MemberOperation, Members, NodeFacts, NodeReport,
     NodeStatus, Operation, Origin, PairStatus, Path, Paths, Problem, Reading, Reply, Request,
     RequestError, Save, SavedMeta, Tiebreaker, Transfer, Value, Write, Written, full, key_fits,
     value_fits,
 };
+pub use replica::{
+    Autopilot, Availability, Backlog, Bequest, Config, Effect, Environment, Event, HandOver, Input,
+    LeaderTask, Limit, Part, RecordLease, Replica, Sizes, StartError, StopReason, TaskEnd,
+    TooShort, TransferReason, VoterState, Work, WorkEnd, WorkHistory, WorkRecord, WriteId,
+};
+pub use service_records::ServiceRecords;
+pub use trouble::{Trouble, Undecided};
+pub use utc::utc;
 
 /// Another name for a successful [`Answer`].
 pub type Done = Answer;

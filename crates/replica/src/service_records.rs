@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::name::Name;
-use crate::state::Action;
-use crate::state::store::Store;
+use protocol::name::Name;
+use protocol::state::Action;
+use protocol::state::store::Store;
 
 /// Functions that read and write the records of services in the replicated state.
 #[derive(Clone, Copy, Debug)]

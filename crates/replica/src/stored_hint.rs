@@ -1,6 +1,6 @@
 //! Parses and verifies the retained message on the topic `leader`, which `replica/status/hint.rs` publishes.
 
-use crate::channel::keys::KeyRing;
+use protocol::channel::keys::KeyRing;
 
 /// The part of a hint that tells a node of a pair whether its peer has gone on without it. Any MQTT client may have
 /// written it, but only a holder of the cluster key can make the tags in it.

@@ -3,9 +3,10 @@
 use std::fmt;
 use std::time::Duration;
 
-use crate::name::Name;
+use protocol::name::Name;
+use protocol::wire::{Problem, Tiebreaker};
+
 use crate::utc::utc;
-use crate::wire::{Problem, Tiebreaker};
 
 /// The call by which a program with the library ends a wait.
 const TAKE_OVER: &str = "`node.take_over()` (`takeOver()` in JavaScript)";

@@ -11,8 +11,8 @@ const END: &str = "<!-- end of formats -->\n";
 
 /// Headings, and the files or folders whose encoded types stand below them.
 const SOURCES: [(&str, &str); 5] = [
-    ("Frames between nodes and clients", "replica/src/wire"),
-    ("The replicated state", "replica/src/state/mod.rs"),
+    ("Frames between nodes and clients", "protocol/src/wire"),
+    ("The replicated state", "protocol/src/state/mod.rs"),
     ("Consensus", "raft/src/message.rs"),
     ("Members and settings", "raft/src/configuration.rs"),
     ("The source of the lease", "raft/src/lease_source.rs"),

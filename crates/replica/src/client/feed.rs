@@ -6,9 +6,10 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use protocol::state::history::cost;
+use protocol::state::{Cursor, KeyEvent, KeyRange, MAX_ANSWER_BYTES, Watched};
+
 use crate::client::requests::Token;
-use crate::state::history::cost;
-use crate::state::{Cursor, KeyEvent, KeyRange, MAX_ANSWER_BYTES, Watched};
 
 /// How many bytes may arrive before any caller has taken them.
 pub(super) const WINDOW: usize = 256 << 10;
@@ -223,11 +224,11 @@ impl Feed {
 
 #[cfg(test)]
 mod tests {
+    use protocol::state::KeyValue;
+    use protocol::state::history::History;
     use raft::Rng;
 
     use super::*;
-    use crate::state::KeyValue;
-    use crate::state::history::History;
 
     const REVISIONS: u64 = 60;
 
@@ -248,7 +249,7 @@ mod tests {
                     created: revision,
                     modified: revision,
                     version: 1,
-                    lease: crate::state::LeaseId::NONE,
+                    lease: protocol::state::LeaseId::NONE,
                 }));
             }
         }

@@ -5,15 +5,15 @@
 //!
 //! A client of a cluster with keys follows only a restored or recovered one. Otherwise it keeps waiting for its own.
 
+use protocol::channel::keys::ClusterId;
+use protocol::state::Watched;
+use protocol::state::tokens::LEAST_TERM_RAISE;
+use protocol::wire::{Ancestry, Formation, Hello};
 use raft::ClientId;
 
 use super::requests::Requests;
 use super::{Client, ClientEffect, ClientEvent};
-use crate::channel::keys::ClusterId;
 use crate::formation::evidence::ClusterHint;
-use crate::state::Watched;
-use crate::state::tokens::LEAST_TERM_RAISE;
-use crate::wire::{Ancestry, Formation, Hello};
 
 #[derive(Default)]
 pub(super) struct Lineage {

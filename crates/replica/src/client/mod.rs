@@ -16,22 +16,22 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raft::{ClientId, Index, Term, Time};
-
-use crate::channel::endpoint::{Endpoint, Incoming, Publish};
-use crate::channel::keys::{ClusterId, Incarnation, KeyRing, Nonces};
-use crate::channel::link::{Link, Session};
-use crate::channel::refused::Refused;
-use crate::client::requests::{Requests, Token, older_leader};
-use crate::client::watches::ClientWatches;
-use crate::formation::evidence::ClusterHint;
-use crate::name::Name;
-use crate::state::{Cursor, KeyRange, Watched};
-use crate::topic::{Topic, Topics};
-use crate::wire::{
+use protocol::channel::endpoint::{Endpoint, Incoming, Publish};
+use protocol::channel::keys::{ClusterId, Incarnation, KeyRing, Nonces};
+use protocol::channel::link::{Link, Session};
+use protocol::channel::refused::Refused;
+use protocol::name::Name;
+use protocol::state::{Cursor, KeyRange, Watched};
+use protocol::topic::{Topic, Topics};
+use protocol::wire::{
     Answer, Body, Chunk, ChunkRequest, Hello, Holds, NodeFacts, NodeStatus, Operation, Reading,
     Reply, Request, RequestError, Save, SaveRequest, Stale, StaleRead, TakeOver, name,
 };
+use raft::{ClientId, Index, Term, Time};
+
+use crate::client::requests::{Requests, Token, older_leader};
+use crate::client::watches::ClientWatches;
+use crate::formation::evidence::ClusterHint;
 
 /// How soon a client asks all nodes again; doubled while the answers name no leader.
 const ASK_INTERVAL: Duration = Duration::from_millis(200);
@@ -269,7 +269,7 @@ impl Client {
         ring: KeyRing,
         seed: [u8; 32],
         now: Time,
-    ) -> Result<Client, crate::topic::PrefixError> {
+    ) -> Result<Client, protocol::topic::PrefixError> {
         let topics = Topics::new(prefix, cluster)?;
         let mut nonces = Nonces::new(&seed);
         let (key, incarnation) = nonces.draw_identity();
@@ -318,7 +318,7 @@ impl Client {
     }
 
     /// When to renew leases, if the leader gathers keep-alives.
-    pub fn gatherings(&self) -> Option<crate::wire::Gatherings> {
+    pub fn gatherings(&self) -> Option<protocol::wire::Gatherings> {
         self.requests.gatherings()
     }
 
@@ -680,10 +680,10 @@ pub(crate) fn missing(hello: &Hello) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
+    use protocol::wire::{Formation, WatchReply};
     use raft::NodeKey;
 
     use super::*;
-    use crate::wire::{Formation, WatchReply};
 
     /// A node had heard the question, and its answer went to a session that was gone: the next session
     /// asks again, rather than when the node's time to hold the question is over.

@@ -9,13 +9,12 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
+use protocol::channel::endpoint::TooLarge;
+use protocol::name::Name;
+use protocol::state::sessions::{MAX_ANSWERS, MAX_SESSION_BYTES, largest_answer};
+use protocol::state::{LeaseId, RESERVED};
+use protocol::wire::{Answer, Gatherings, Operation, Reply, Request, RequestError, Write};
 use raft::{ClientId, Index, NodeKey, RequestNumber, Time};
-
-use crate::channel::endpoint::TooLarge;
-use crate::name::Name;
-use crate::state::sessions::{MAX_ANSWERS, MAX_SESSION_BYTES, largest_answer};
-use crate::state::{LeaseId, RESERVED};
-use crate::wire::{Answer, Gatherings, Operation, Reply, Request, RequestError, Write};
 
 /// How long the first answer may take before the request is sent again.
 const FIRST_RETRY: Duration = Duration::from_millis(250);

@@ -14,14 +14,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use protocol::state::bounds::MAX_HISTORY;
+use protocol::state::history::cost;
+use protocol::state::{Cursor, KeyRange, Watched};
+use protocol::wire::{WatchReply, WatchRequest};
 use raft::{Rng, Time};
 
 use crate::client::feed::{Arrival, Feed, WINDOW};
 use crate::client::requests::Token;
-use crate::state::bounds::MAX_HISTORY;
-use crate::state::history::cost;
-use crate::state::{Cursor, KeyRange, Watched};
-use crate::wire::{WatchReply, WatchRequest};
 
 /// How many ranges a client watches at once. Watches of the same range count once.
 pub(crate) const MAX_RANGES: usize = 256;

@@ -19,14 +19,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use protocol::channel::link::Link;
+use protocol::name::Name;
+use protocol::wire::{Formation, Hello, Holds};
 use raft::{Index, NodeKey, Time};
 
-use crate::channel::link::Link;
 use crate::formation::evidence::Awaits;
 use crate::formation::{Heard, LISTEN, Lobby, SILENT, Step};
-use crate::name::Name;
 use crate::trouble::Trouble;
-use crate::wire::{Formation, Hello, Holds};
 
 /// How long it listens after a connection was refused or lost: longer than the pause between two attempts of
 /// any node to connect (5 s at most), and what a hello and its answer take after that.

@@ -17,10 +17,10 @@
 
 use std::collections::BTreeSet;
 
+use protocol::channel::keys::ClusterId;
+use protocol::name::Name;
 use serde_json::Value;
 
-use crate::channel::keys::ClusterId;
-use crate::name::Name;
 use crate::presence::MAX_NODES;
 use crate::trouble::Trouble;
 

@@ -12,11 +12,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use protocol::wire::{Formation, Holds, name};
 use raft::{NodeKey, Time};
 
 use crate::formation::{HELLO_INTERVAL, Heard, Lobby, Step};
 use crate::trouble::Trouble;
-use crate::wire::{Formation, Holds, name};
 
 /// How long a choice has to stand unchanged, here and at each of the chosen. Two hellos: a node that starts a
 /// moment later, with a smaller name, is chosen rather than late.
@@ -165,11 +165,12 @@ impl Lobby {
 
 #[cfg(test)]
 mod tests {
+    use protocol::name::Name;
+    use protocol::wire::Hello;
+    use raft::Settings;
+
     use super::*;
     use crate::formation::Plan;
-    use crate::name::Name;
-    use crate::wire::Hello;
-    use raft::Settings;
 
     const EXPECT: u32 = 2;
 

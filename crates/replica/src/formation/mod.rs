@@ -26,11 +26,11 @@ mod expect;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use protocol::name::Name;
+use protocol::wire::{Formation, Hello, Holds, name};
 use raft::{NodeKey, Raft, Settings, Time};
 
-use crate::name::Name;
 use crate::trouble::Trouble;
-use crate::wire::{Formation, Hello, Holds, name};
 use auto::Signs;
 use expect::Choice;
 

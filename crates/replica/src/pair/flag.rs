@@ -1,10 +1,9 @@
 //! A node's retained flag as it stands on the broker: signed JSON.
 
 use bytes::Bytes;
+use protocol::channel::keys::KeyRing;
+use protocol::wire::Epoch;
 use serde::{Deserialize, Serialize};
-
-use crate::channel::keys::KeyRing;
-use crate::wire::Epoch;
 
 /// A flag has about 100 bytes.
 const MAX_FLAG: usize = 1 << 10;

@@ -13,11 +13,11 @@
 
 use std::time::Duration;
 
+use protocol::channel::link::Link;
+use protocol::name::Name;
 use raft::Time;
 
 use super::{Action, Pair, Situation};
-use crate::channel::link::Link;
-use crate::name::Name;
 
 /// How long a starting node waits for a session before it runs without one, so that an operator can reach it.
 pub(super) const START_WAIT: Duration = Duration::from_secs(5);

@@ -14,10 +14,10 @@
 
 use std::collections::BTreeMap;
 
+use protocol::name::Name;
 use raft::{SessionId, Time};
 
 use super::notes::Notes;
-use crate::name::Name;
 use crate::presence::MAX_NODES;
 
 pub(super) struct MeetingPlace {

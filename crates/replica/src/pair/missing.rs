@@ -2,16 +2,16 @@
 
 use std::time::Duration;
 
+use protocol::channel::keys::Nonces;
+use protocol::name::Name;
+use protocol::state::LeaseId;
+use protocol::wire::{Pairing, Settled};
 use raft::{NodeKey, Raft, Time};
 
 use super::flag::Flag;
 use super::peer::tiebreak_peer;
 use super::tiebreak::{self, Owner};
 use super::{Action, Pair, Situation, Tiebreaker};
-use crate::channel::keys::Nonces;
-use crate::name::Name;
-use crate::state::LeaseId;
-use crate::wire::{Pairing, Settled};
 
 /// How soon a question to the broker or the peer is repeated, on a fast link.
 const RETRY: Duration = Duration::from_millis(250);

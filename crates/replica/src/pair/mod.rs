@@ -49,12 +49,12 @@ mod votes;
 use std::time::Duration;
 
 use bytes::Bytes;
+use protocol::channel::peers::Peers;
+use protocol::name::Name;
+use protocol::wire::{PairStatus, Tiebreaker};
 use raft::{NodeKey, Time};
 
-use crate::channel::peers::Peers;
-use crate::name::Name;
 use crate::trouble::Trouble;
-use crate::wire::{PairStatus, Tiebreaker};
 use missing::PeerContact;
 use notes::Notebook;
 use standby::Standby;
@@ -103,7 +103,7 @@ pub(crate) enum Action {
     /// Read the retained message on the topic `leader`.
     ReadHint,
     /// Propose these as the leader's own writes.
-    Propose(Vec<crate::state::Action>),
+    Propose(Vec<protocol::state::Action>),
     /// Go on as the only voter without the tiebreaker's permission.
     TakeOver(PairEvent),
     /// Replace the file of notes, and pass the outcome to [`Pair::on_notes_written`].

@@ -10,10 +10,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use protocol::name::Name;
 use raft::Time;
 
 use super::{Action, Situation};
-use crate::name::Name;
 use crate::stored_hint::StoredHint;
 
 /// How soon the records of old files are proposed again if they have not been applied.

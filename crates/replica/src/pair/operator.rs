@@ -3,10 +3,11 @@
 //! The other node may have gone on alone before. So terms and fencing tokens skip far ahead, and if the two histories
 //! meet, the one with the higher floor of tokens is the one that goes on (`split_brain/rank.rs`).
 
+use protocol::wire::TakeOver;
+
 use super::peer::missing_peer;
 use super::{Action, Pair, PairEvent, Situation, Tiebreaker};
 use crate::trouble::{Trouble, Undecided};
-use crate::wire::TakeOver;
 
 impl Pair {
     /// The trouble of a node that has no session, unless it can go on like this for ever.

@@ -10,12 +10,12 @@
 
 use std::time::Duration;
 
+use protocol::name::Name;
+use protocol::wire::name;
 use raft::{Raft, Time};
 
 use super::{Pair, Situation};
-use crate::name::Name;
 use crate::trouble::Trouble;
-use crate::wire::name;
 
 /// A node with another key counts as running for this long after its last frame, or for two election timeouts.
 const SIGN_LASTS: Duration = Duration::from_secs(10);

@@ -4,15 +4,15 @@ use std::collections::BTreeMap;
 use std::ops::Deref;
 use std::time::Duration;
 
+use protocol::channel::keys::KeyRing;
+use protocol::channel::peers::Peers;
+use protocol::name::Name;
+use protocol::wire::name;
 use raft::{NodeKey, Raft};
 
 use super::peer::rivals;
-use crate::channel::keys::KeyRing;
-use crate::channel::peers::Peers;
 use crate::client::requests::Requests;
-use crate::name::Name;
 use crate::split_brain::{self, SplitBrain};
-use crate::wire::name;
 
 /// The node at this moment: what split-brain handling sees of it, and a little more.
 pub(crate) struct Situation<'a> {

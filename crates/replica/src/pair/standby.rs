@@ -12,10 +12,10 @@
 use std::cmp::Ordering;
 use std::time::Duration;
 
+use protocol::name::Name;
 use raft::{Index, NodeKey, Time};
 
 use super::{Action, Pair, Situation};
-use crate::name::Name;
 
 /// How often the services are counted at most.
 const COUNT_INTERVAL: Duration = Duration::from_millis(250);

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
+use protocol::channel::keys::{ClusterKey, KEY_BYTES, KeyRing, Nonces};
+use protocol::wire::{Epoch, Pairing, Settled};
 use raft::{Index, Time};
 
 use super::Tiebreaker;
 use super::flag::Flag;
 use super::tiebreak::{Action, Owner, Situation, Tiebreak};
-use crate::channel::keys::{ClusterKey, KEY_BYTES, KeyRing, Nonces};
-use crate::wire::{Epoch, Pairing, Settled};
 
 const SETTLED: Settled = Settled {
     configured: Index(5),

@@ -30,12 +30,12 @@
 
 use std::time::Duration;
 
+use protocol::channel::keys::Nonces;
+use protocol::wire::{Epoch, Pairing, Settled};
 use raft::Time;
 
 use super::Tiebreaker;
 use super::flag::Flag;
-use crate::channel::keys::Nonces;
-use crate::wire::{Epoch, Pairing, Settled};
 
 /// How often the peer's flag is read while all is well: its removal may have been dropped.
 const RECHECK: Duration = Duration::from_secs(60);

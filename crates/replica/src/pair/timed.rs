@@ -4,6 +4,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
+use protocol::channel::frame::{Header, VERSION};
+use protocol::channel::link::{Link, Session};
+use protocol::name::Name;
+use protocol::topic::Topic;
+use protocol::wire::{Hello, PairReport, Report, name};
 use raft::{NodeKey, Raft, SessionId, Time};
 
 use super::meeting_place::MeetingPlace;
@@ -12,13 +17,8 @@ use super::old_files::OldFiles;
 use super::peer::{rivals, votes_alone};
 use super::silence::Silence;
 use super::{Action, Pair, PairEvent, Situation};
-use crate::channel::frame::{Header, VERSION};
-use crate::channel::link::{Link, Session};
-use crate::name::Name;
 use crate::stored_hint::StoredHint;
-use crate::topic::Topic;
 use crate::trouble::Trouble;
-use crate::wire::{Hello, PairReport, Report, name};
 
 /// How long a node waits before it reports that. A peer that is there answers sooner.
 const REPORTED_AFTER: Duration = Duration::from_secs(2);

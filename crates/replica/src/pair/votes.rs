@@ -1,11 +1,11 @@
 //! The changes of members that make a pair whole again, after a failover or after the peer has lost its disk.
 
 use bytes::Bytes;
+use protocol::state::Action;
+use protocol::state::reserved::PAIRED;
 use raft::{Configuration, MemberChange, NodeKey};
 
 use super::{Pair, Situation};
-use crate::state::Action;
-use crate::state::reserved::PAIRED;
 
 impl Pair {
     /// Whether this leader and another member are to be the two voters. A learner gets its vote only in an epoch, so

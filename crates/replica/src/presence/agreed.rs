@@ -13,15 +13,15 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use protocol::channel::keys::{Incarnation, hex, hex_decode};
+use protocol::name::{Metric, Name};
+use protocol::state::store::Store;
+use protocol::state::{Cursor, KeyEvent, KeyRange, NODES, Watched};
+use protocol::tags::Tags;
 use raft::NodeKey;
 use serde::{Deserialize, Serialize};
 
-use crate::channel::keys::{Incarnation, hex, hex_decode};
-use crate::name::{Metric, Name};
 use crate::presence::ActiveNode;
-use crate::state::store::Store;
-use crate::state::{Cursor, KeyEvent, KeyRange, NODES, Watched};
-use crate::tags::Tags;
 
 /// A node's kind of membership at the time when its record was written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

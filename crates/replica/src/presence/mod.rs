@@ -32,11 +32,11 @@ use std::borrow::Borrow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use protocol::channel::keys::Incarnation;
+use protocol::channel::link::Link;
+use protocol::name::Name;
 use raft::{NodeKey, SessionId, Time};
 
-use crate::channel::keys::Incarnation;
-use crate::channel::link::Link;
-use crate::name::Name;
 use crate::presence::agreed::AgreedNode;
 
 pub use node::{ActiveNode, Interest, PresenceRole};

@@ -1,9 +1,8 @@
 //! An entry in the list of nodes that are online.
 
+use protocol::name::{Metric, Name};
+use protocol::tags::Tags;
 use raft::NodeKey;
-
-use crate::name::{Metric, Name};
-use crate::tags::Tags;
 
 /// A node that is online.
 #[derive(Clone, Debug, PartialEq)]

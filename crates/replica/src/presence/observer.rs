@@ -17,18 +17,18 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use protocol::channel::endpoint::{Endpoint, Publish};
+use protocol::channel::keys::{KeyRing, Nonces};
+use protocol::channel::link::Session;
+use protocol::name::{Metric, Name};
+use protocol::tags::Tags;
+use protocol::topic::{PrefixError, Topic, Topics};
+use protocol::wire::{Body, RollAnswer};
 use raft::Time;
 
-use crate::channel::endpoint::{Endpoint, Publish};
-use crate::channel::keys::{KeyRing, Nonces};
-use crate::channel::link::Session;
-use crate::name::{Metric, Name};
 use crate::presence::session_plan::SessionPlan;
 use crate::presence::window::draw_in;
 use crate::presence::{Condition, OBSERVER, Status};
-use crate::tags::Tags;
-use crate::topic::{PrefixError, Topic, Topics};
-use crate::wire::{Body, RollAnswer};
 
 /// How many answers wait for their moment.
 const MAX_ANSWERS: usize = 4;

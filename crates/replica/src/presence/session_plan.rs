@@ -1,15 +1,15 @@
 //! The parameters of the MQTT sessions of a node or an observer.
 
 use bytes::Bytes;
+use protocol::channel::endpoint::{Endpoint, Publish};
+use protocol::channel::keys::{Incarnation, KeyRing};
+use protocol::channel::link::{Link, Session};
+use protocol::channel::speaker::Speaker;
+use protocol::name::Name;
+use protocol::topic::Topics;
 use raft::NodeKey;
 
-use crate::channel::endpoint::{Endpoint, Publish};
-use crate::channel::keys::{Incarnation, KeyRing};
-use crate::channel::link::{Link, Session};
-use crate::channel::speaker::Speaker;
-use crate::name::Name;
 use crate::presence::Status;
-use crate::topic::Topics;
 
 /// The client id, Last Will and subscriptions of a new session with a broker.
 #[derive(Clone, Debug)]

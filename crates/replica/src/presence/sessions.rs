@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use protocol::channel::keys::Incarnation;
+use protocol::channel::link::{Link, Session};
 use raft::NodeKey;
 
-use crate::channel::keys::Incarnation;
-use crate::channel::link::{Link, Session};
 use crate::presence::status::Claim;
 
 /// A process that has gone.

@@ -1,17 +1,17 @@
 //! A node's status as it stands on the broker: signed JSON, and the claim that it makes.
 
 use bytes::Bytes;
+use protocol::channel::keys::{Incarnation, KeyRing, hex, hex_decode};
+use protocol::channel::link::{Link, Session};
+use protocol::channel::refused::Refused;
+use protocol::channel::speaker::Speaker;
+use protocol::name::{Metric, Name};
+use protocol::tags::Tags;
 use raft::NodeKey;
 use serde::{Deserialize, Serialize};
 
-use crate::channel::keys::{Incarnation, KeyRing, hex, hex_decode};
-use crate::channel::link::{Link, Session};
-use crate::channel::refused::Refused;
-use crate::channel::speaker::Speaker;
-use crate::name::{Metric, Name};
 use crate::presence::agreed::AgreedNode;
 use crate::presence::{ActiveNode, Interest};
-use crate::tags::Tags;
 
 /// The role of a node that shows its presence and holds no log.
 pub(crate) const OBSERVER: &str = "observer";

@@ -5,14 +5,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use protocol::channel::keys::KeyRing;
+use protocol::channel::refused::Refused;
+use protocol::name::Name;
+use protocol::topic::{Topics, name_in};
 use serde::Deserialize;
 
 use super::status::{STOPPED, Status};
-use crate::channel::keys::KeyRing;
-use crate::channel::refused::Refused;
 use crate::formation::evidence::{Awaits, Evidence};
-use crate::name::Name;
-use crate::topic::{Topics, name_in};
 
 /// How many statuses are kept, and how many nodes or clusters a message names.
 const MAX_STATUSES: usize = 4_096;

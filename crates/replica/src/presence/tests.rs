@@ -1,11 +1,12 @@
 //! Claims of births and ends, by one and several brokers.
 
+use protocol::channel::keys::KeyRing;
+use protocol::channel::link::Session;
+use protocol::channel::speaker::Speaker;
+use protocol::name::Metric;
+use protocol::tags::Tags;
+
 use super::*;
-use crate::channel::keys::KeyRing;
-use crate::channel::link::Session;
-use crate::channel::speaker::Speaker;
-use crate::name::Metric;
-use crate::tags::Tags;
 
 fn name(text: &str) -> Name {
     Name::new(text).expect("a name")

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::channel::keys::Nonces;
+use protocol::channel::keys::Nonces;
 
 /// The longest window in which to answer.
 pub(crate) const MAX_WINDOW: Duration = Duration::from_secs(120);

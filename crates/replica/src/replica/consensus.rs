@@ -1,11 +1,11 @@
 //! Forming the cluster, and carrying out what consensus asks for from then on.
 
+use protocol::state::store::Store;
+use protocol::wire::{Body, Formation, Hello, Holds, command, to_vec};
 use raft::{Durable, HardState, NodeKey, Payload, Persist, PersistSeq, Raft, RequestNumber, Role};
 
 use crate::formation::Step;
 use crate::replica::{Effect, Event, Part, Phase, Replica, StopReason};
-use crate::state::store::Store;
-use crate::wire::{Body, Formation, Hello, Holds, command, to_vec};
 
 /// A node that is kept at an older frame version than this has no checksums, like the releases of that version.
 const CHECKSUM_VERSION: u8 = 3;

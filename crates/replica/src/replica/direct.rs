@@ -6,10 +6,11 @@
 //! Addresses travel in handshakes, which a node of an earlier release reads without them. Each handshake has them, so
 //! an announcement to all nodes also brings back the addresses of those that had not admitted this process yet.
 
-use crate::channel::endpoint::Announced;
-use crate::channel::link::Link;
+use protocol::channel::endpoint::Announced;
+use protocol::channel::link::Link;
+use protocol::wire::Neighbour;
+
 use crate::replica::Replica;
-use crate::wire::Neighbour;
 
 /// How many other nodes a handshake names, and how many addresses of each: it has to fit the smallest packet.
 const MAX_NEIGHBOURS: usize = 8;

@@ -1,20 +1,20 @@
 //! Handing each input, and each message from the broker, to the part of the node that it concerns.
 
 use bytes::Bytes;
+use protocol::channel::endpoint::{Endpoint, Incoming};
+use protocol::channel::frame::FrameError;
+use protocol::channel::link::{Link, Session};
+use protocol::channel::refused::Refused;
+use protocol::name::Name;
+use protocol::state::Watched;
+use protocol::topic::Topic;
+use protocol::wire::{Body, NodeFacts, RequestError, Stale, StaleRead};
 
-use crate::channel::endpoint::{Endpoint, Incoming};
-use crate::channel::frame::FrameError;
-use crate::channel::link::{Link, Session};
-use crate::channel::refused::Refused;
-use crate::name::Name;
 use crate::pair::Pair;
 use crate::presence::{Meaning, Read, Status};
 use crate::replica::identity::name_probe::PROBE_GIVEN_UP;
 use crate::replica::serve::asked::Origin;
 use crate::replica::{Effect, Event, Input, LeaderTask, Phase, Replica, TaskEnd};
-use crate::state::Watched;
-use crate::topic::Topic;
-use crate::wire::{Body, NodeFacts, RequestError, Stale, StaleRead};
 
 impl Replica {
     pub(super) fn take(&mut self, input: Input) {

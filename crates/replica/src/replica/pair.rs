@@ -3,22 +3,22 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use protocol::channel::endpoint::{Endpoint, Publish};
+use protocol::channel::keys::Nonces;
+use protocol::channel::link::Link;
+use protocol::name::Name;
+use protocol::topic::Topic;
+use protocol::wire::{Body, Hello, PairStatus, TakeOver, Tiebreaker, Write};
 use raft::{MemberChange, NodeKey, Raft, Time};
 
 use super::split_brain::situation;
-use crate::channel::endpoint::{Endpoint, Publish};
-use crate::channel::keys::Nonces;
-use crate::channel::link::Link;
 use crate::formation::evidence::Evidence;
-use crate::name::Name;
 use crate::pair::flag::Flag;
 use crate::pair::tiebreak::{self, Owner};
 use crate::pair::{Action, Loss, Pair, PairEvent, Situation};
 use crate::replica::{Effect, Event, Phase, Replica, TransferReason};
 use crate::stored_hint::StoredHint;
-use crate::topic::Topic;
 use crate::trouble::Trouble;
-use crate::wire::{Body, Hello, PairStatus, TakeOver, Tiebreaker, Write};
 
 macro_rules! pair_situation {
     ($node:ident) => {

@@ -1,16 +1,16 @@
 //! The node's side of `split_brain/`: describing its situation, and carrying out the actions.
 
 use bytes::Bytes;
+use protocol::channel::keys::{Incarnation, Nonces};
+use protocol::name::Name;
+use protocol::topic::Topic;
+use protocol::wire::Write;
 use raft::message::Body;
 use raft::{Message, NodeKey};
 
-use crate::channel::keys::{Incarnation, Nonces};
-use crate::name::Name;
 use crate::pair::{Pair, PairEvent};
 use crate::replica::{Event, Phase, Replica};
 use crate::split_brain::{Action, Situation, SplitBrain};
-use crate::topic::Topic;
-use crate::wire::Write;
 
 /// A macro borrows single fields where a method would borrow the node, so `split_brain` can be changed meanwhile.
 macro_rules! situation {

@@ -6,13 +6,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use protocol::channel::keys::Incarnation;
+use protocol::name::Name;
+use protocol::wire::{Body, Hello, TakeOver};
 use raft::{LogPosition, NodeKey, Time};
 
-use crate::channel::keys::Incarnation;
-use crate::name::Name;
 use crate::presence::OBSERVER;
 use crate::replica::Replica;
-use crate::wire::{Body, Hello, TakeOver};
 
 /// How long an online node may take to answer, and the same in commit times. Answers count for twice as long.
 const ANSWER_TIME: Duration = Duration::from_secs(3);

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use protocol::state::tokens::WallClock;
 use raft::Time;
 
 use crate::replica::Replica;
-use crate::state::tokens::WallClock;
 
 /// A wall clock that moves by more than this against the steady clock was stepped.
 const CLOCK_STEP: Duration = Duration::from_secs(2);

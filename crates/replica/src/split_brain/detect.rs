@@ -15,16 +15,16 @@
 //! Nothing is sent before there is a sign. All nodes hear a leader several times a lease, so all get the sign
 //! of a cluster that has a leader, and one without makes no claims.
 
+use protocol::channel::keys::{Incarnation, Nonces};
+use protocol::name::Name;
+use protocol::wire::{Formation, Hello, Holds, Report};
 use raft::{NodeKey, Raft, Term};
 
 use super::others::{ANSWER_TIME, ForeignClusterState, Sign};
 use super::rank::{Credentials, rank};
 use super::situation::Situation;
 use super::{Action, SplitBrain};
-use crate::channel::keys::{Incarnation, Nonces};
-use crate::name::Name;
 use crate::presence::Claim;
-use crate::wire::{Formation, Hello, Holds, Report};
 
 impl SplitBrain {
     /// A frame of another cluster id, on our topics.

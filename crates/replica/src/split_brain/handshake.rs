@@ -20,18 +20,18 @@
 use std::cmp::Ordering;
 use std::time::Duration;
 
+use protocol::channel::keys::Nonces;
+use protocol::name::Name;
+use protocol::state::tokens::{Floors, Told, term_after_take_over};
+use protocol::wire::{Answer, Report, Write};
 use raft::{Index, NodeKey, Raft, Term, Time};
 
 use super::others::{Announced, ForeignClusterState};
 use super::rank::Rank;
 use super::situation::Situation;
 use super::{Action, SplitBrain};
-use crate::channel::keys::Nonces;
-use crate::name::Name;
 use crate::presence::agreed::AgreedRole;
-use crate::state::tokens::{Floors, Told, term_after_take_over};
 use crate::trouble::Trouble;
-use crate::wire::{Answer, Report, Write};
 
 /// How long a founder waits for the nodes that it has heard to join it, on a fast link and in commits on a slow one.
 const RIVALS_JOIN: Duration = Duration::from_secs(1);

@@ -24,15 +24,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use protocol::channel::keys::Incarnation;
+use protocol::name::Name;
+use protocol::wire::{Committed, Hello, Holds, Report, to_vec};
 use raft::message::Body as RaftBody;
 use raft::{ClientId, Index, Message, NodeKey, Payload, Raft, Term, Time};
 
 use super::others::Sign;
 use super::situation::Situation;
 use super::{Action, SplitBrain};
-use crate::channel::keys::Incarnation;
-use crate::name::Name;
-use crate::wire::{Committed, Hello, Holds, Report, to_vec};
 
 /// How many leading processes are remembered.
 const MAX_LEADERS: usize = 16;

@@ -14,15 +14,15 @@
 use std::cmp::Ordering;
 use std::time::Duration;
 
+use protocol::name::Name;
+use protocol::wire::{Hello, Holds, Report, name};
 use raft::{Index, NodeKey, Time};
 
 use super::situation::Situation;
 use super::{Action, SplitBrain};
-use crate::name::Name;
 use crate::pair::Loss;
 use crate::pair::peer::needed_peer;
 use crate::presence::OBSERVER;
-use crate::wire::{Hello, Holds, Report, name};
 
 /// How long an election or a tiebreaker has to find a leader first, on a fast link and in commits on a slow one.
 const PATIENCE: Duration = Duration::from_secs(2);

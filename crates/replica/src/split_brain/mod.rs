@@ -35,13 +35,13 @@ mod retire;
 mod situation;
 mod summary;
 
+use protocol::name::Name;
+use protocol::wire::Write;
 use raft::{NodeKey, Time};
 
 use crate::failover::Failover;
-use crate::name::Name;
 use crate::pair::Loss;
 use crate::trouble::Trouble;
-use crate::wire::Write;
 use contact::Contact;
 use handshake::Handshake;
 use history::History;

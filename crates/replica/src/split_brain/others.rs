@@ -12,12 +12,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use protocol::channel::keys::Incarnation;
+use protocol::name::Name;
+use protocol::wire::Report;
 use raft::{NodeKey, Time};
 
 use super::rank::Rank;
-use crate::channel::keys::Incarnation;
-use crate::name::Name;
-use crate::wire::Report;
 
 /// How many nodes of other clusters are remembered. A leader takes the place of one that does not lead; any other is
 /// met again by its frames when those are gone.

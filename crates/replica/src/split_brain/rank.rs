@@ -3,9 +3,8 @@
 
 use std::cmp::Ordering;
 
+use protocol::wire::{Formation, Hello, Report};
 use raft::{NodeKey, Term};
-
-use crate::wire::{Formation, Hello, Report};
 
 /// The term of a cluster's first leader.
 const FIRST_TERM: Term = Term(2);

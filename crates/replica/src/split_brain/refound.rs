@@ -12,13 +12,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use protocol::name::Name;
+use protocol::state::tokens::Told;
 use raft::{NodeKey, Raft, Term, Time};
 
 use super::situation::Situation;
 use super::{Action, SplitBrain};
-use crate::name::Name;
 use crate::presence::{Claim, MAX_NODES, Standing};
-use crate::state::tokens::Told;
 
 /// How long the other voters have to answer in a new session. They try to connect every second.
 const RECONNECT_TIME: Duration = Duration::from_secs(5);

@@ -26,6 +26,10 @@ use std::cmp::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
+use protocol::name::Name;
+use protocol::state::reserved::{CONSUMERS, DRAINS, HISTORY, RETIRED, SERVICES};
+use protocol::state::{self, KeyRange};
+use protocol::wire::{Formation, Hello, Holds, Write, name};
 use raft::Time;
 
 use super::rank::Rank;
@@ -33,11 +37,7 @@ use super::rejoin::heals_by_itself;
 use super::situation::Situation;
 use super::summary::{BOOKKEEPING, holds_only_presence_and, retired_for};
 use super::{Action, SplitBrain};
-use crate::name::Name;
-use crate::state::reserved::{CONSUMERS, DRAINS, HISTORY, RETIRED, SERVICES};
-use crate::state::{self, KeyRange};
 use crate::trouble::Trouble;
-use crate::wire::{Formation, Hello, Holds, Write, name};
 
 /// For how long the other cluster must have been there: it is asked at least twice.
 const MET_FOR: Duration = Duration::from_secs(8);

@@ -3,19 +3,19 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use protocol::channel::keys::{ClusterId, Incarnation};
+use protocol::name::Name;
+use protocol::state::store::Store;
+use protocol::state::tokens::WallClock;
+use protocol::wire::{Formation, name};
 use raft::{NodeKey, Raft, Term, Time};
 
 use super::summary::{LogSummary, SummaryCache};
-use crate::channel::keys::{ClusterId, Incarnation};
 use crate::formation::evidence::Evidence;
-use crate::name::Name;
 use crate::pair::peer::votes_alone;
 use crate::presence::Presence;
 use crate::presence::agreed::Agreed;
 use crate::service_records::ServiceRecords;
-use crate::state::store::Store;
-use crate::state::tokens::WallClock;
-use crate::wire::{Formation, name};
 
 /// The node at this moment.
 pub(crate) struct Situation<'a> {

@@ -4,13 +4,13 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use protocol::state::NODES;
+use protocol::state::reserved::{PAIRED, RETIRED, TOKEN_CLOCK, TOKEN_FLOOR};
+use protocol::state::store::Store;
+use protocol::wire::command;
 use raft::{LogPosition, Payload, Raft};
 
 use crate::service_records::ServiceRecords;
-use crate::state::NODES;
-use crate::state::reserved::{PAIRED, RETIRED, TOKEN_CLOCK, TOKEN_FLOOR};
-use crate::state::store::Store;
-use crate::wire::command;
 
 /// Keys that a cluster keeps about itself. Its end deletes them, since older releases take them for a reason to stay.
 pub(super) const BOOKKEEPING: [&[u8]; 2] = [PAIRED, TOKEN_CLOCK];
@@ -26,7 +26,7 @@ pub(super) fn holds_only_presence_and(
 ) -> bool {
     let is_presence =
         |key: &Bytes| key.starts_with(NODES) || *key == RETIRED || *key == TOKEN_FLOOR;
-    store.leases().len() == 0
+    store.leases().is_empty()
         && store
             .keys()
             .all(|key| is_presence(key) || is_dispensable(key))

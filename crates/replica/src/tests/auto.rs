@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
+use protocol::channel::keys::KeyRing;
+use protocol::channel::link::Link;
+use protocol::wire::{Change, MemberOperation, Operation};
 use raft::{Durable, NodeKey};
 
 use super::plant::Plant;
 use super::world::{World, cluster_key, name};
-use crate::channel::keys::KeyRing;
-use crate::channel::link::Link;
 use crate::replica::{Config, Event, Input};
-use crate::wire::{Change, MemberOperation, Operation};
 use crate::{Plan, Trouble};
 
 const SECOND: Duration = Duration::from_secs(1);

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use protocol::channel::frame::{Header, VERSION};
+use protocol::wire::{Answer, Operation, Write};
+
 use super::world::{World, cluster_key, name};
-use crate::channel::frame::{Header, VERSION};
 use crate::client::requests::Token;
 use crate::client::{Client, ClientEffect, ClientInput};
-use crate::wire::{Answer, Operation, Write};
 use crate::{KeyRing, Publish, Refused};
 
 const SECOND: Duration = Duration::from_secs(1);

@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use protocol::channel::keys::KeyRing;
+use protocol::state::bounds::Bounds;
+use protocol::wire::{Operation, Write};
+
 use super::world::{World, cluster_key, name};
-use crate::channel::keys::KeyRing;
 use crate::replica::Config;
-use crate::state::bounds::Bounds;
-use crate::wire::{Operation, Write};
 
 const NODES: [&str; 3] = ["a", "b", "c"];
 

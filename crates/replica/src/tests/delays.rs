@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use protocol::name::Name;
 use raft::Time;
 
-use crate::name::Name;
 use crate::replica::Input;
 
 /// By how many percent a way may be shorter or longer than usual.

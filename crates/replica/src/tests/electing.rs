@@ -1,15 +1,16 @@
 //! The promises of `RaftNode::elect`, and of stepping down and riding out outages in any cluster.
 
 use std::time::Duration;
+
+use protocol::channel::keys::Nonces;
+use protocol::channel::link::{Link, Session};
+use protocol::name::Metric;
 use testsize::sample;
 
 use super::auto::voters;
 use super::fleet::{Fleet, NAMES, SECOND, elect};
 use super::world::name;
-use crate::channel::keys::Nonces;
-use crate::channel::link::{Link, Session};
 use crate::failover::Failover;
-use crate::name::Metric;
 use crate::presence::Interest;
 use crate::replica::{Availability, Config, Input};
 

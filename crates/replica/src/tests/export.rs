@@ -3,12 +3,14 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use protocol::state::snapshot_file::{CHUNK, Download};
+use protocol::wire::{
+    Body, ChunkRequest, Export, Holds, Operation, Save, SaveRequest, Write, to_vec,
+};
 use raft::{Durable, Time};
 
 use super::world::{World, name};
 use crate::client::requests::Token;
-use crate::state::snapshot_file::{CHUNK, Download};
-use crate::wire::{Body, ChunkRequest, Export, Holds, Operation, Save, SaveRequest, Write, to_vec};
 use crate::{Input, Replica, StartError};
 
 /// A cluster with about `bytes` bytes of state, and a member that asks.

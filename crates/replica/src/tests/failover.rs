@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use protocol::wire::{Answer, Operation, Write};
 use raft::{Settings, Time};
 
 use super::world::{World, name};
 use crate::replica::{Config, Event, Limit};
-use crate::wire::{Answer, Operation, Write};
 use crate::{Failover, LeaseId};
 
 const ABC: [&str; 3] = ["a", "b", "c"];

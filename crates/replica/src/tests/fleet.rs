@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
+use protocol::name::Metric;
+use protocol::wire::Tiebreaker;
 use raft::Durable;
 
 use super::auto::config;
 use super::world::{World, name};
-use crate::name::Metric;
 use crate::replica::{Bequest, Config, Event, HandOver, Input};
-use crate::wire::Tiebreaker;
 
 pub(super) const SECOND: Duration = Duration::from_secs(1);
 pub(super) const NAMES: [&str; 9] = ["a", "b", "c", "d", "e", "f", "g", "h", "i"];

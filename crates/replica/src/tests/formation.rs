@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use protocol::wire::{Formation, Holds, from_slice, to_vec};
 use raft::{Durable, NodeKey, Role, Settings};
 
 use super::world::{World, name};
 use crate::replica::{Config, Event};
-use crate::wire::{Formation, Holds, from_slice, to_vec};
 use crate::{Plan, Trouble};
 
 const SECOND: Duration = Duration::from_secs(1);

@@ -1,15 +1,14 @@
 //! One example of each frame about the state that `golden.rs` pins.
 
-use raft::{ClientId, Index, Payload, RequestNumber};
-
-use crate::state::{
+use protocol::state::{
     Action, ActionResult, Comparison, Condition, Cursor, KeyEvent, KeyRange, KeyValue, LeaseGrant,
     LeaseId, LeaseStatus, RangeReading, RangeRequest, Target, Transacted, Transaction, Watched,
 };
-use crate::wire::command::{command, own_command};
-use crate::wire::{
+use protocol::wire::command::{command, own_command};
+use protocol::wire::{
     Answer, Body, Operation, Reply, Request, Value, WatchReply, WatchRequest, Write,
 };
+use raft::{ClientId, Index, Payload, RequestNumber};
 
 const CLIENT: ClientId = ClientId(0x1122_3344_5566_7788);
 

@@ -10,6 +10,25 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use bytes::Bytes;
+use protocol::channel::frame::{
+    Destination, FrameError, HEADER, Header, OLDEST, Opener, Sealer, USUAL, VERSION,
+};
+use protocol::channel::keys::{ClusterId, Incarnation, KeyRing, hex, hex_decode};
+use protocol::channel::link::Session;
+use protocol::channel::speaker::Speaker;
+use protocol::name::Metric;
+use protocol::state::Watched;
+use protocol::state::snapshot_file::SavedSnapshot;
+use protocol::state::store::Store;
+use protocol::tags::Tags;
+use protocol::wire::command::{self, own_command};
+use protocol::wire::{
+    Answer, Body, Change, Chunk, ChunkRequest, Committed, Duplicate, Export, Formation, Handshake,
+    Hello, Holds, Member, MemberOperation, Members, NodeStatus, Occupied, Operation, Origin,
+    PairStatus, Pairing, Part, Reading, Reply, Report, Request, RollAnswer, RollCall, Save,
+    SaveRequest, SavedMeta, Settled, Stale, StaleRead, TakeOver, Tiebreaker, Transfer, Value,
+    Write, Written, from_slice, to_vec,
+};
 use raft::message::{
     Acknowledge, Append, Body as Raft, CommittedEntries, Fetch, Fetched, PreVote, Reject,
     SnapshotChunk, SnapshotPart, SnapshotPiece, SnapshotProgress, TimeoutNow, Vote, VoteRequest,
@@ -22,26 +41,7 @@ use raft::{
 use super::frames;
 use super::world::{World, cluster_key, name};
 use crate::Refused;
-use crate::channel::frame::{
-    Destination, FrameError, HEADER, Header, OLDEST, Opener, Sealer, USUAL, VERSION,
-};
-use crate::channel::keys::{ClusterId, Incarnation, KeyRing, hex, hex_decode};
-use crate::channel::link::Session;
-use crate::channel::speaker::Speaker;
-use crate::name::Metric;
 use crate::presence::{Condition, Status};
-use crate::state::Watched;
-use crate::state::snapshot_file::SavedSnapshot;
-use crate::state::store::Store;
-use crate::tags::Tags;
-use crate::wire::command::{self, own_command};
-use crate::wire::{
-    Answer, Body, Change, Chunk, ChunkRequest, Committed, Duplicate, Export, Formation, Handshake,
-    Hello, Holds, Member, MemberOperation, Members, NodeStatus, Occupied, Operation, Origin,
-    PairStatus, Pairing, Part, Reading, Reply, Report, Request, RollAnswer, RollCall, Save,
-    SaveRequest, SavedMeta, Settled, Stale, StaleRead, TakeOver, Tiebreaker, Transfer, Value,
-    Write, Written, from_slice, to_vec,
-};
 
 const ROOT: &str = "raft/plant-a";
 const FROM: &str = "gw-1";
@@ -935,15 +935,8 @@ fn frames_of_a_pair() {
         incarnation: INCARNATION.0,
         term: Term(4),
     });
-    let status = PairStatus {
-        tiebreaker: Tiebreaker::Fence,
-        peer: Some("gw-2".into()),
-        is_ready: true,
-        awaits_operator: false,
-        is_split: false,
-        set_aside: None,
-        is_vouched: false,
-    };
+    let mut status = PairStatus::new(Tiebreaker::Fence);
+    (status.peer, status.is_ready) = (Some("gw-2".into()), true);
     let handshake = Handshake {
         tiebreaker: Some(Tiebreaker::Fence as u8),
         ..Handshake::default()

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use protocol::channel::link::{Link, Session};
 use raft::Role;
 use serde_json::Value;
 
 use super::world::World;
-use crate::channel::link::{Link, Session};
 use crate::{Input, Metric};
 
 const SECOND: Duration = Duration::from_secs(1);

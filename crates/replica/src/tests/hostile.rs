@@ -4,17 +4,17 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use protocol::channel::frame::{FrameError, MAX_FRAME, VERSION};
+use protocol::channel::keys::{Incarnation, KeyRing};
+use protocol::channel::link::{Link, Session};
+use protocol::channel::peers::{MAX_KEPT_TOTAL, MAX_PEERS};
+use protocol::channel::speaker::Speaker;
+use protocol::wire::{Body, Formation, Holds, NodeStatus, to_vec};
 use raft::{Durable, NodeKey, Settings};
 
 use super::world::{Member, Outcome, World, cluster_key, name};
-use crate::channel::frame::{FrameError, MAX_FRAME, VERSION};
-use crate::channel::keys::{Incarnation, KeyRing};
-use crate::channel::link::{Link, Session};
-use crate::channel::peers::{MAX_KEPT_TOTAL, MAX_PEERS};
-use crate::channel::speaker::Speaker;
 use crate::presence::{Condition, MAX_NODES, PresenceEvent, Status};
 use crate::replica::{Config, Event};
-use crate::wire::{Body, Formation, Holds, NodeStatus, to_vec};
 use crate::{Publish, Refused};
 
 const SECOND: Duration = Duration::from_secs(1);

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use protocol::wire::{Answer, Change, LeaseChoice, MemberOperation, Operation, Transfer};
 use raft::{AgreedSettings, Durable, LeaseSource, NodeKey, Options, Payload, Settings};
 
 use super::failover::{failover, formed, restart_with};
 use super::world::{World, cluster_key, name};
 use crate::replica::Config;
-use crate::wire::{Answer, Change, LeaseChoice, MemberOperation, Operation, Transfer};
 
 const ABC: [&str; 3] = ["a", "b", "c"];
 const AMBIGUOUS_MS: [u32; 4] = [1_000, 2_048, 1_037, 1_087];

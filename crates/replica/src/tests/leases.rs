@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use protocol::wire::{Answer, Write};
+
 use super::world::{HOP, World, name};
-use crate::wire::{Answer, Write};
 use crate::{LeaseId, Operation, Transfer};
 
 const SECOND: Duration = Duration::from_secs(1);

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
+use protocol::name::Name;
+use protocol::wire::{Change, MemberOperation, Operation};
 use raft::{Durable, Lease, NodeKey};
 
 use super::lease_source::with_timeout;
 use super::world::{World, name};
 use crate::KeyRing;
-use crate::name::Name;
 use crate::replica::{Config, Event, Input};
-use crate::wire::{Change, MemberOperation, Operation};
 
 const ABC: [&str; 3] = ["a", "b", "c"];
 const LEASE_MS: u32 = 3_000;

@@ -7,6 +7,11 @@ use bytes::Bytes;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use proptest::sample::Index as Pick;
+use protocol::state::store::Store;
+use protocol::wire::command::command;
+use protocol::wire::{
+    Answer, Body, Handshake, Hello, Holds, Operation, Reply, Request, Value, Write, to_vec,
+};
 use raft::message::{
     Acknowledge, Append, Body as Raft, PreVote, Reject, SnapshotChunk, SnapshotProgress, Vote,
     VoteRequest,
@@ -19,11 +24,6 @@ use raft::{
 use super::world::{World, name};
 use crate::Input;
 use crate::replica::StopReason;
-use crate::state::store::Store;
-use crate::wire::command::command;
-use crate::wire::{
-    Answer, Body, Handshake, Hello, Holds, Operation, Reply, Request, Value, Write, to_vec,
-};
 
 const MAX: u64 = u64::MAX;
 
@@ -253,7 +253,7 @@ fn other_lies() {
             witness: true,
             auto: false,
             standing: None,
-            report: Some(Box::new(crate::wire::Report {
+            report: Some(Box::new(protocol::wire::Report {
                 leads: true,
                 is_led: true,
                 term: Term(u64::MAX),

@@ -2,14 +2,13 @@
 
 use std::time::Duration;
 
+use protocol::channel::frame::{FrameError, Header, VERSION};
+use protocol::channel::keys::ClusterId;
 use raft::{Durable, NodeKey, Time};
 
 use super::world::{World, cluster_key, name};
-use crate::Trouble;
-use crate::channel::frame::{FrameError, Header, VERSION};
-use crate::channel::keys::ClusterId;
 use crate::replica::{Config, Event, StopReason};
-use crate::{Plan, Refused};
+use crate::{Plan, Refused, Trouble};
 
 const MS: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);
@@ -190,7 +189,7 @@ fn two_clusters_of_the_same_names_are_told_apart() {
         }
     }
     let is_written = [&mut sites.here, &mut sites.there].map(|world| {
-        let put = crate::Operation::Write(crate::wire::Write::put("door", "open"));
+        let put = crate::Operation::Write(protocol::wire::Write::put("door", "open"));
         world.ask("a", put, 2 * SECOND).is_ok()
     });
     assert_ne!(is_written[0], is_written[1], "one of them has yielded");

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use protocol::channel::keys::Nonces;
+use protocol::wire::{Operation, Transfer};
 use raft::{Configuration, Durable};
 use testsize::sample;
 
@@ -9,9 +11,7 @@ use super::auto::{config, voters};
 use super::fleet::{Fleet, NAMES, SECOND};
 use super::world::name;
 use crate::Plan;
-use crate::channel::keys::Nonces;
 use crate::replica::{Config, Event, Input};
-use crate::wire::{Operation, Transfer};
 
 #[test]
 fn each_lasting_change_is_followed_within_five_seconds() {

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use protocol::name::Metric;
+use protocol::wire::{Answer, Change, MemberOperation, Operation, RequestError, Transfer, Write};
 use raft::{Durable, NodeKey};
 
 use super::world::{World, cluster_key, name};
-use crate::name::Metric;
 use crate::replica::{Config, Event, Input, StopReason};
-use crate::wire::{Answer, Change, MemberOperation, Operation, RequestError, Transfer, Write};
 
 const SECOND: Duration = Duration::from_secs(1);
 

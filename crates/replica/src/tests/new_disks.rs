@@ -1,13 +1,14 @@
 //! A machine with a new disk founds a cluster beside one that comes back: the program runs once, with rising tokens.
 
+use protocol::state::reserved::TOKEN_FLOOR;
+use protocol::state::store::Store;
+use testsize::sample;
+
 use super::auto::voters;
 use super::meeting::Sites;
 use super::plant::{Plant, SECOND};
 use super::world::name;
 use crate::Plan;
-use crate::state::reserved::TOKEN_FLOOR;
-use crate::state::store::Store;
-use testsize::sample;
 
 /// After a power cut `newcomer` boots with an empty disk, and runs the program.
 fn newcomer_first(names: &[&str], has_keys: bool, newcomer: &str) -> Plant {

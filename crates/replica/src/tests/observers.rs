@@ -3,16 +3,16 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use protocol::channel::frame::{Destination, Header, Opener, VERSION};
+use protocol::channel::keys::KeyRing;
+use protocol::topic::{Topic, Topics};
+use protocol::wire::{Body, Operation, Write, from_slice};
 use raft::message::Body as Raft;
 use raft::{Durable, NodeKey};
 
 use super::plant::{Plant, SECOND};
 use super::world::{World, name};
-use crate::channel::frame::{Destination, Header, Opener, VERSION};
-use crate::channel::keys::KeyRing;
 use crate::replica::Config;
-use crate::topic::{Topic, Topics};
-use crate::wire::{Body, Operation, Write, from_slice};
 use crate::{Name, Publish};
 
 const OBSERVERS: usize = 50;

@@ -1,12 +1,12 @@
 //! A data directory is put back from an old copy: no node gives up a committed entry for it.
 
+use protocol::wire::{Operation, Write};
 use raft::Raft;
 use testsize::sample;
 
 use super::auto::voters;
 use super::plant::{Disk, Plant, SECOND};
 use super::world::{HOP, name};
-use crate::wire::{Operation, Write};
 use crate::{Input, VERSION};
 
 /// A node that is kept at this frame version has no chained checksum, like an older release.

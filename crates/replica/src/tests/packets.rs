@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use protocol::channel::frame::{HEADER, OLDEST, VERSION};
+use protocol::wire::{Answer, Operation, RequestError, Write};
+
 use super::world::{World, name};
-use crate::channel::frame::{HEADER, OLDEST, VERSION};
 use crate::replica::{Config, Input};
-use crate::wire::{Answer, Operation, RequestError, Write};
 
 const LIMIT: usize = 8_192;
 

@@ -3,13 +3,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use protocol::wire::{Answer, Operation, Write};
 use raft::Raft;
 use testsize::sample;
 
 use super::plant::{Plant, SECOND};
 use super::world::name;
 use crate::replica::Config;
-use crate::wire::{Answer, Operation, Write};
 use crate::{Event, Input, PairEvent, PairStatus, Plan, Publish, Tiebreaker};
 
 /// Longer than the time to live of the program's claim.

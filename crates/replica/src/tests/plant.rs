@@ -4,15 +4,15 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use protocol::state::store::Store;
+use protocol::state::{Action, ActionResult, KeyRange, LeaseId, Transaction};
+use protocol::wire::{Answer, Operation, Write};
 use raft::{Durable, Time};
 
 use super::auto::{begin_anew, config};
 use super::world::{World, name, save};
 use crate::client::requests::Token;
 use crate::replica::Config;
-use crate::state::store::Store;
-use crate::state::{Action, ActionResult, KeyRange, LeaseId, Transaction};
-use crate::wire::{Answer, Operation, Write};
 use crate::{Event, Founder, PairEvent, Survivor, WallClock};
 
 pub(super) const SECOND: Duration = Duration::from_secs(1);

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
+use protocol::state::{Action, Transaction};
+use protocol::wire::{Answer, Operation, Write};
 use raft::Durable;
 
 use super::auto::{config, start};
 use super::meeting::Sites;
 use super::world::{World, name};
 use crate::Plan;
-use crate::state::{Action, Transaction};
-use crate::wire::{Answer, Operation, Write};
 
 const SECOND: Duration = Duration::from_secs(1);
 

@@ -3,18 +3,18 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use protocol::channel::keys::KeyRing;
+use protocol::channel::link::{Link, Session};
+use protocol::name::{Metric, Name};
+use protocol::state::{Cursor, KeyEvent, KeyRange, KeyValue, NODES, RangeRequest, Watched};
+use protocol::tags::Tags;
+use protocol::wire::{Answer, Change, MemberOperation, Operation};
 use raft::{Durable, NodeKey};
 
 use super::world::{World, cluster_key, name};
 use crate::Publish;
-use crate::channel::keys::KeyRing;
-use crate::channel::link::{Link, Session};
-use crate::name::{Metric, Name};
 use crate::presence::agreed::{AgreedNode, AgreedRole};
 use crate::replica::{Config, Input};
-use crate::state::{Cursor, KeyEvent, KeyRange, KeyValue, NODES, RangeRequest, Watched};
-use crate::tags::Tags;
-use crate::wire::{Answer, Change, MemberOperation, Operation};
 
 const SECOND: Duration = Duration::from_secs(1);
 

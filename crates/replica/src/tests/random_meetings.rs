@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use protocol::wire::{Answer, Operation, Write};
 use raft::Durable;
 
 use super::auto::{begin_anew, config, voters};
@@ -12,7 +13,6 @@ use super::meeting::Sites;
 use super::random_starts::{Chance, Fate, STEP, exclusive};
 use super::world::World;
 use crate::client::requests::Token;
-use crate::wire::{Answer, Operation, Write};
 
 /// After the bridge came up, in steps: two leaders have certainly heard of each other.
 const HEARD: u64 = 50;

@@ -4,11 +4,11 @@
 
 use std::time::Duration;
 
+use protocol::channel::keys::Nonces;
 use raft::Durable;
 
 use super::auto::{begin_anew, config, voters};
 use super::world::World;
-use crate::channel::keys::Nonces;
 
 pub(super) const STEP: Duration = Duration::from_millis(100);
 

@@ -1,13 +1,14 @@
 //! Clusters without keys that have lost their majority, and whose nodes may found a new one.
 
 use std::time::Duration;
+
+use protocol::channel::keys::Nonces;
+use protocol::channel::link::Link;
 use testsize::sample;
 
 use super::auto::voters;
 use super::fleet::{Fleet, NAMES, SECOND};
 use super::world::name;
-use crate::channel::keys::Nonces;
-use crate::channel::link::Link;
 use crate::replica::Input;
 
 #[test]

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
+use protocol::state::{Cursor, KeyEvent, KeyRange, Watched};
+use protocol::wire::{Answer, Change, Operation, Reply, RequestError, WatchReply, Write, Written};
 use raft::{ClientId, NodeKey, RequestNumber, Time};
 
 use super::world::{World, name};
 use crate::client::requests::{Requests, Token};
 use crate::client::watches::ClientWatches;
-use crate::state::{Cursor, KeyEvent, KeyRange, Watched};
-use crate::wire::{Answer, Change, Operation, Reply, RequestError, WatchReply, Write, Written};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -195,7 +195,7 @@ fn a_write_that_found_no_room_is_withdrawn_where_it_is_in_doubt() {
         let Operation::Write(Write::Delete { key }) = &withdrawal.operation else {
             panic!("{withdrawal:?}");
         };
-        assert_eq!(key, crate::state::RESERVED);
+        assert_eq!(key, protocol::state::RESERVED);
         let written = Written {
             revision: 3,
             applied,

@@ -3,13 +3,13 @@
 
 use std::time::Duration;
 
+use protocol::channel::keys::KeyRing;
+use protocol::name::Metric;
+use protocol::tags::Tags;
 use raft::{Durable, NodeKey};
 
 use super::world::{World, cluster_key, name};
-use crate::channel::keys::KeyRing;
-use crate::name::Metric;
 use crate::replica::Config;
-use crate::tags::Tags;
 use crate::{Observer, ObserverInput};
 
 const SECOND: Duration = Duration::from_secs(1);

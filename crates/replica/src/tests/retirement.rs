@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use protocol::state::{Action, Transaction};
+use protocol::wire::{Answer, Operation, Write};
 use raft::{Durable, NodeKey};
 use testsize::sample;
 
@@ -9,8 +11,6 @@ use super::auto::{begin_anew, config, start, voters};
 use super::meeting::{Sites, is_exclusive};
 use super::world::{World, name, save};
 use crate::replica::{Config, Event};
-use crate::state::{Action, Transaction};
-use crate::wire::{Answer, Operation, Write};
 use crate::{Founder, Plan, Survivor, Trouble};
 
 const SECOND: Duration = Duration::from_secs(1);

@@ -4,17 +4,17 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use protocol::state::bounds::Bounds;
+use protocol::state::pair::PAIR_OVERHEAD;
+use protocol::state::{
+    Action, Cursor, KeyEvent, KeyRange, LeaseId, MAX_ANSWER_BYTES, Transaction, Watched,
+};
+use protocol::wire::{Answer, Operation, RequestError, Transfer, Write};
 
 use super::world::{World, name};
 use crate::Trouble;
 use crate::client::requests::Token;
 use crate::replica::{Config, Event, Input, LeaderTask, TaskEnd, Work, WriteId};
-use crate::state::bounds::Bounds;
-use crate::state::pair::PAIR_OVERHEAD;
-use crate::state::{
-    Action, Cursor, KeyEvent, KeyRange, LeaseId, MAX_ANSWER_BYTES, Transaction, Watched,
-};
-use crate::wire::{Answer, Operation, RequestError, Transfer, Write};
 
 const SECOND: Duration = Duration::from_secs(1);
 

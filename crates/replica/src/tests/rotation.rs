@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use protocol::channel::frame::FrameError;
+use protocol::channel::link::Session;
+use protocol::wire::Body;
 use raft::{Durable, NodeKey};
 
 use super::world::{World, cluster_key, name};
-use crate::channel::frame::FrameError;
-use crate::channel::link::Session;
-use crate::wire::Body;
 use crate::{Config, Event, Input, KeyRing, Name, Refused};
 
 const NODES: [&str; 3] = ["a", "b", "c"];

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use protocol::wire::{Answer, Change, Operation, Write};
 use raft::{Durable, NodeKey, Options, Settings};
 use testsize::sample;
 
 use super::world::{World, cluster_key, name};
 use crate::replica::{Config, Event, Input, Limit, TooShort};
-use crate::wire::{Answer, Change, Operation, Write};
 use crate::{Name, Plan};
 
 const ABC: [&str; 3] = ["a", "b", "c"];

@@ -1,8 +1,9 @@
 //! The lead of a pair follows its services.
 
+use protocol::state::store::Store;
+
 use super::plant::{Plant, SECOND};
 use super::world::name;
-use crate::state::store::Store;
 use crate::{Name, Tiebreaker};
 
 /// The same pair boots twice, and each machine is once the active one. So once the standby is elected.

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
+use protocol::channel::link::Link;
+use protocol::name::Metric;
+use protocol::wire::{Answer, Change, MemberOperation, Operation, RequestError, Transfer, Write};
 use raft::{Durable, NodeKey, Role, Time};
 
 use super::world::{World, cluster_key, name};
-use crate::channel::link::Link;
-use crate::name::Metric;
 use crate::replica::{Autopilot, Config, HandOver, Input, StopReason};
-use crate::wire::{Answer, Change, MemberOperation, Operation, RequestError, Transfer, Write};
 use crate::{Event, Members};
 
 const SECOND: Duration = Duration::from_secs(1);

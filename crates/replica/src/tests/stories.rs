@@ -8,16 +8,15 @@ use std::error::Error;
 use std::path::{Path, PathBuf};
 
 use goldenscript::{Argument, Context, Runner};
-use raft::{ClientId, Entry, Index, Payload, RequestNumber, Term};
-
-use crate::state::bounds::Bounds;
-use crate::state::store::Store;
-use crate::state::{
+use protocol::state::bounds::Bounds;
+use protocol::state::store::Store;
+use protocol::state::{
     Action, ActionResult, Comparison, Condition, Cursor, KeyEvent, KeyRange, KeyValue, LeaseId,
     RangeRequest, Target, Transaction, Watched,
 };
-use crate::wire::command::{command, own_command};
-use crate::wire::{Answer, Value, Write};
+use protocol::wire::command::{command, own_command};
+use protocol::wire::{Answer, Value, Write};
+use raft::{ClientId, Entry, Index, Payload, RequestNumber, Term};
 
 struct Story {
     store: Store,

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
+use protocol::wire::command::command;
+use protocol::wire::{Operation, PairReport, Write};
 use raft::{Entry, Payload, Raft, RequestNumber};
 use testsize::sample;
 
 use super::lone::outdate_files;
 use super::plant::{Disk, Plant, SECOND};
 use super::world::name;
-use crate::wire::command::command;
-use crate::wire::{Operation, PairReport, Write};
 use crate::{Event, Input, PairEvent, Plan, Tiebreaker};
 
 pub(super) const AFTER: Duration = Duration::from_secs(40);

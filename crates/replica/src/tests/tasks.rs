@@ -3,16 +3,16 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use protocol::state::{
+    Action, Comparison, Condition, KeyRange, RangeReading, RangeRequest, Target, Transaction,
+};
+use protocol::wire::{Answer, Operation, Write};
 use raft::{Settings, Time};
 
 use super::plant::Plant;
 use super::world::{HOP, World, name};
 use crate::client::requests::Token;
 use crate::replica::{Config, Input, LeaderTask, TaskEnd, Work, WriteId};
-use crate::state::{
-    Action, Comparison, Condition, KeyRange, RangeReading, RangeRequest, Target, Transaction,
-};
-use crate::wire::{Answer, Operation, Write};
 
 const SECOND: Duration = Duration::from_secs(1);
 

@@ -3,17 +3,17 @@
 
 use proptest::collection::vec;
 use proptest::prelude::*;
-use raft::{ClientId, Entry, Index, Payload, RequestNumber, Settings, Term};
-
-use self::model::Model;
-use crate::state::bounds::Bounds;
-use crate::state::store::Store;
-use crate::state::{
+use protocol::state::bounds::Bounds;
+use protocol::state::store::Store;
+use protocol::state::{
     Action, Comparison, Condition, Cursor, KeyRange, LeaseId, RangeRequest, Target, Transaction,
     Watched,
 };
-use crate::wire::command::{command, own_command};
-use crate::wire::{Answer, Value, Write};
+use protocol::wire::command::{command, own_command};
+use protocol::wire::{Answer, Value, Write};
+use raft::{ClientId, Entry, Index, Payload, RequestNumber, Settings, Term};
+
+use self::model::Model;
 
 #[expect(dead_code, reason = "the simulator asks it for more")]
 #[path = "../../../sim/src/state/model.rs"]

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
+use protocol::channel::frame::{FrameError, OLDEST, USUAL, VERSION};
+use protocol::wire::{
+    Answer, Body, Change, MemberOperation, Operation, RequestError, SaveRequest, Transfer, to_vec,
+};
 use raft::{Durable, Entry, Index, Payload, Term, Time};
 
 use super::world::{World, name};
-use crate::channel::frame::{FrameError, OLDEST, USUAL, VERSION};
 use crate::replica::{Config, Input, Replica, StartError};
-use crate::wire::{
-    Answer, Body, Change, MemberOperation, Operation, RequestError, SaveRequest, Transfer, to_vec,
-};
 use crate::{ClusterId, Event, Metric, Refused};
 
 const SHORT: Duration = Duration::from_millis(500);

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use protocol::channel::link::{Link, Session};
 use raft::{Durable, NodeKey};
 
 use super::world::{World, name};
 use crate::Trouble;
-use crate::channel::link::{Link, Session};
 use crate::replica::{Config, Event, Input, TransferReason, VoterState};
 
 const SECOND: Duration = Duration::from_secs(1);

@@ -3,18 +3,18 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use protocol::channel::keys::KeyRing;
+use protocol::state::bounds::{Bounds, MAX_HISTORY};
+use protocol::state::{Action, Cursor, KeyEvent, KeyRange, Transaction, Watched};
+use protocol::wire::{Answer, Body, Operation, WatchRequest, Write};
 use raft::Time;
 
 use super::world::{World, cluster_key, name};
 use crate::Publish;
-use crate::channel::keys::KeyRing;
 use crate::client::requests::Token;
 use crate::client::watches::MAX_RANGES;
 use crate::client::{Client, ClientEffect, ClientInput};
 use crate::replica::{Config, Effect, Input};
-use crate::state::bounds::{Bounds, MAX_HISTORY};
-use crate::state::{Action, Cursor, KeyEvent, KeyRange, Transaction, Watched};
-use crate::wire::{Answer, Body, Operation, WatchRequest, Write};
 
 const SECOND: Duration = Duration::from_secs(1);
 const MS: Duration = Duration::from_millis(1);

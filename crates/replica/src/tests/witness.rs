@@ -3,15 +3,15 @@
 
 use std::time::Duration;
 
-use raft::{Durable, NodeKey};
-
-use super::world::{World, cluster_key, name};
-use crate::channel::keys::KeyRing;
-use crate::replica::{Config, Event, Replica, StartError, StopReason};
-use crate::wire::{
+use protocol::channel::keys::KeyRing;
+use protocol::wire::{
     Answer, Body, Change, Formation, Holds, MemberOperation, Operation, RequestError, StaleRead,
     Value, Write, from_slice, to_vec,
 };
+use raft::{Durable, NodeKey};
+
+use super::world::{World, cluster_key, name};
+use crate::replica::{Config, Event, Replica, StartError, StopReason};
 
 const SECOND: Duration = Duration::from_secs(1);
 

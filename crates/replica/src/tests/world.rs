@@ -7,22 +7,22 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
+use protocol::channel::endpoint::Endpoint;
+use protocol::channel::frame::{Destination, Header, Sealer, VERSION};
+use protocol::channel::keys::{ClusterId, ClusterKey, Incarnation, KEY_BYTES, KeyRing, Nonces};
+use protocol::channel::link::{Link, Session};
+use protocol::name::Name;
+use protocol::state::Watched;
+use protocol::topic::{Topic, Topics};
+use protocol::wire::{
+    Answer, Body, Formation, Hello, Holds, Operation, RequestError, Write, from_slice,
+};
 use raft::{Durable, NodeKey, Persist, Time};
 
 use super::delays::{Delays, sender};
-use crate::channel::endpoint::Endpoint;
-use crate::channel::frame::{Destination, Header, Sealer, VERSION};
-use crate::channel::keys::{ClusterId, ClusterKey, Incarnation, KEY_BYTES, KeyRing, Nonces};
-use crate::channel::link::{Link, Session};
 use crate::client::requests::Token;
 use crate::formation::Lobby;
-use crate::name::Name;
 use crate::replica::{Config, Effect, Event, Input, Replica, StopReason, TaskEnd};
-use crate::state::Watched;
-use crate::topic::{Topic, Topics};
-use crate::wire::{
-    Answer, Body, Formation, Hello, Holds, Operation, RequestError, Write, from_slice,
-};
 use crate::{Backlog, Environment, Plan, Publish, Refused};
 
 pub(super) const HOP: Duration = Duration::from_micros(100);

@@ -322,7 +322,7 @@ impl Subject {
 
     /// A shell line that cannot be read, or a file that is missing.
     fn likely_lack(&self) -> Option<Remark> {
-        let missing = |(key, need): &(_, Need)| Some(Failure::of_key(*key, need.fault()?).into());
+        let missing = |(key, need): &(_, Need)| Some(Failure::of_key(key, need.fault()?).into());
         self.syntax_fault
             .clone()
             .or_else(|| self.needs.iter().find_map(missing))

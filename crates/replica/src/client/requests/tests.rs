@@ -1,13 +1,13 @@
 //! Requests against the state that they reach, and against leaders that put them off.
 
+use protocol::state::sessions::MAX_SESSIONS;
+use protocol::state::store::Store;
+use protocol::state::{Action, Transaction};
+use protocol::wire::Written;
+use protocol::wire::command::command;
 use raft::{Entry, Index, Payload, Term};
 
 use super::*;
-use crate::state::sessions::MAX_SESSIONS;
-use crate::state::store::Store;
-use crate::state::{Action, Transaction};
-use crate::wire::Written;
-use crate::wire::command::command;
 
 /// A client and the state that its requests reach, with nothing in between.
 struct Story {
@@ -116,7 +116,7 @@ fn thousands_of_keep_alives_hold_up_no_write() {
     let second = Duration::from_secs(1);
     let mut submit = |operation| requests.submit(Token(0), operation, second, Time(0));
     for lease in 0..2 * MAX_ANSWERS as u64 {
-        submit(Operation::KeepAlive(crate::state::LeaseId(lease))).expect("room for one more");
+        submit(Operation::KeepAlive(protocol::state::LeaseId(lease))).expect("room for one more");
     }
     for _ in 0..MAX_ANSWERS {
         submit(put()).expect("room for a write");
@@ -273,7 +273,7 @@ fn ask_for_large_answers(story: &mut Story, timeout: Duration) -> usize {
     const READS: usize = 40;
     let large = Write::put("large", vec![0; 16_000]);
     story.apply(ClientId(1), RequestNumber(1), None, None, large);
-    let range = crate::state::KeyRange::Key("large".into());
+    let range = protocol::state::KeyRange::Key("large".into());
     let read = Operation::Write(Write::Transaction(Transaction::of([Action::Get {
         range,
         oldest: 0,

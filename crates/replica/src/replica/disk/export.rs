@@ -6,13 +6,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use protocol::name::Name;
+use protocol::state::snapshot_file::CHUNK;
+use protocol::state::store::Store;
+use protocol::wire::{Body, Chunk, ChunkRequest, Export, Save, SaveRequest, SavedMeta};
 use raft::{Index, Time};
 
-use crate::name::Name;
 use crate::replica::Replica;
-use crate::state::snapshot_file::CHUNK;
-use crate::state::store::Store;
-use crate::wire::{Body, Chunk, ChunkRequest, Export, Save, SaveRequest, SavedMeta};
 
 /// How long a copy is kept after the last request for it.
 const KEPT: Duration = Duration::from_secs(5);

@@ -31,7 +31,7 @@ pub(crate) struct DiskProgress {
     is_hung: bool,
     transfer_at: Time,
     /// The last report of the runtime on the disk, such as little free space.
-    pub(crate) warning: Option<crate::wire::Problem>,
+    pub(crate) warning: Option<protocol::wire::Problem>,
 }
 
 impl DiskProgress {

@@ -19,13 +19,13 @@
 
 use std::time::Duration;
 
+use protocol::channel::keys::Incarnation;
+use protocol::name::Name;
+use protocol::wire::{Body, Duplicate};
 use raft::{NodeKey, Time};
 
-use crate::channel::keys::Incarnation;
-use crate::name::Name;
 use crate::replica::{Event, Replica, StopReason};
 use crate::trouble::Trouble;
-use crate::wire::{Body, Duplicate};
 
 /// How long a process must have known a leader to have stood.
 const STANDING: Duration = Duration::from_secs(10);

@@ -2,16 +2,16 @@
 //! cluster that is there, or was. `formation/auto.rs` draws the conclusions.
 
 use bytes::Bytes;
+use protocol::channel::frame::FrameError;
+use protocol::channel::link::Link;
+use protocol::channel::refused::Refused;
+use protocol::name::Name;
+use protocol::state::tokens::Told;
+use protocol::topic::Topic;
 
-use crate::channel::frame::FrameError;
-use crate::channel::link::Link;
-use crate::channel::refused::Refused;
 use crate::formation::evidence::KeysOnDisk;
-use crate::name::Name;
 use crate::presence::OBSERVER;
 use crate::replica::Replica;
-use crate::state::tokens::Told;
-use crate::topic::Topic;
 
 /// What a node passes on to the one that replaces it in the same process, after its cluster has ended.
 #[derive(Clone, Debug, Default)]

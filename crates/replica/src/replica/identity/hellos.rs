@@ -1,11 +1,11 @@
 //! Hellos: what a node says of itself in the lobby, and what follows from those of others.
 
+use protocol::channel::keys::Incarnation;
+use protocol::name::Name;
+use protocol::wire::{Body, Hello, Holds, Report, Standing};
 use raft::{NodeKey, Time};
 
-use crate::channel::keys::Incarnation;
-use crate::name::Name;
 use crate::replica::Replica;
-use crate::wire::{Body, Hello, Holds, Report, Standing};
 
 impl Replica {
     /// Says how this node stands to the process with this name and key.

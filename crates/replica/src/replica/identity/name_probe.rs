@@ -5,13 +5,13 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
+use protocol::channel::keys::Incarnation;
+use protocol::channel::link::Link;
+use protocol::name::Name;
+use protocol::wire::{Body, Occupied};
 use raft::{Durable, Index, NodeKey, Raft, Time};
 
-use crate::channel::keys::Incarnation;
-use crate::channel::link::Link;
-use crate::name::Name;
 use crate::replica::{Phase, Replica, StopReason};
-use crate::wire::{Body, Occupied};
 
 /// How long a starting node waits for an answer of another node of its name, at least.
 const PROBE_TIME: Duration = Duration::from_millis(100);
@@ -285,13 +285,14 @@ fn last_index(durable: &Durable) -> Index {
 
 #[cfg(test)]
 mod tests {
+    use protocol::channel::endpoint::Publish;
+    use protocol::channel::link::Session;
+    use protocol::wire::{Formation, Holds, to_vec};
+    use raft::{Entry, HardState, Payload, Term};
+
     use super::*;
-    use crate::channel::endpoint::Publish;
-    use crate::channel::link::Session;
     use crate::replica::{Config, Effect, Input};
     use crate::tests::idle_at;
-    use crate::wire::{Formation, Holds, to_vec};
-    use raft::{Entry, HardState, Payload, Term};
 
     fn node(seed: u8) -> Replica {
         let name = |text| Name::new(text).expect("a name");

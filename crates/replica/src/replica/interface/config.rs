@@ -2,19 +2,19 @@
 
 use std::time::Duration;
 
+use protocol::channel::frame::VERSION;
+use protocol::channel::keys::{ClusterKey, KeyRing};
+use protocol::name::{Metric, Name};
+use protocol::state::bounds::Bounds;
+use protocol::tags::Tags;
+use protocol::topic::PrefixError;
+use protocol::wire::Tiebreaker;
 use raft::{NodeKey, Settings};
 
-use crate::channel::frame::VERSION;
-use crate::channel::keys::{ClusterKey, KeyRing};
 use crate::failover::Failover;
 use crate::formation::Plan;
-use crate::name::{Metric, Name};
 use crate::replica::Bequest;
 use crate::service_records::ServiceRecords;
-use crate::state::bounds::Bounds;
-use crate::tags::Tags;
-use crate::topic::PrefixError;
-use crate::wire::Tiebreaker;
 
 /// The settings of a node.
 #[derive(Clone, Debug)]

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use protocol::channel::refused::Refused;
+use protocol::name::Name;
 use raft::Measured;
 
-use crate::channel::refused::Refused;
-use crate::name::Name;
 use crate::pair::PairEvent;
 use crate::presence::PresenceEvent;
 use crate::trouble::Trouble;

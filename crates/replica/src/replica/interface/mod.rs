@@ -11,17 +11,17 @@ pub(super) mod write_id;
 use std::time::Duration;
 
 use bytes::Bytes;
+use protocol::channel::endpoint::{Announced, Publish};
+use protocol::channel::keys::KeyRing;
+use protocol::channel::link::{Link, Session};
+use protocol::name::{Metric, Name};
+use protocol::state::{Cursor, KeyRange, Watched};
+use protocol::tags::Tags;
+use protocol::wire::{Answer, Operation, RequestError};
 use raft::{Persist, PersistSeq, Time};
 
-use crate::channel::endpoint::{Announced, Publish};
-use crate::channel::keys::KeyRing;
-use crate::channel::link::{Link, Session};
 use crate::client::requests::Token;
-use crate::name::{Metric, Name};
 use crate::replica::{Availability, Event, LeaderTask, TaskEnd};
-use crate::state::{Cursor, KeyRange, Watched};
-use crate::tags::Tags;
-use crate::wire::{Answer, Operation, RequestError};
 
 /// The readings that a runtime takes before each step.
 ///
@@ -118,9 +118,9 @@ pub enum Input {
     Unwatch(Token),
     /// A warning for the operator about a disk that still takes writes;
     /// `None`: nothing any more.
-    Disk(Option<crate::wire::Problem>),
+    Disk(Option<protocol::wire::Problem>),
     /// A mistake in the configuration file, or `None` once it is corrected.
-    ConfigProblem(Option<crate::wire::Problem>),
+    ConfigProblem(Option<protocol::wire::Problem>),
     /// The newest file in which this node's state was saved after it lost to a take-over.
     SetAside(Option<String>),
     /// Starts a poll of all nodes, unless one is running or has just ended.

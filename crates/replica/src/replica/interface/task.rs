@@ -1,13 +1,13 @@
 //! Tasks that a node does as the leader or not at all, and their results. `serve/tasks.rs` carries them out.
 
 use bytes::Bytes;
+use protocol::name::Metric;
+use protocol::state::{ActionResult, KeyRange, RangeReading, RangeRequest, Transaction};
+use protocol::wire::Members;
 use raft::{Term, Time};
 
 use crate::client::requests::Token;
-use crate::name::Metric;
 use crate::replica::WriteId;
-use crate::state::{ActionResult, KeyRange, RangeReading, RangeRequest, Transaction};
-use crate::wire::Members;
 
 /// A task for this node as the leader.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,11 +1,10 @@
 //! Recognising a write that is asked for again, by a record in the state.
 
 use bytes::Bytes;
-
-use crate::hash::digest;
-use crate::state::pair::PAIR_OVERHEAD;
-use crate::state::reserved::REQUESTS;
-use crate::state::{Action, LeaseId};
+use protocol::hash::digest;
+use protocol::state::pair::PAIR_OVERHEAD;
+use protocol::state::reserved::REQUESTS;
+use protocol::state::{Action, LeaseId};
 
 /// The size of a record in the state.
 pub(crate) const RECORD_BYTES: usize = REQUESTS.len() + 16 + 17 + PAIR_OVERHEAD;

@@ -7,9 +7,9 @@
 //! Either kind hands over at once if it leads (`hand_over.rs`). It never refuses to lead, since its vote may be needed
 //! and no other node may be better off.
 
+use protocol::name::{Metric, Name};
 use raft::Time;
 
-use crate::name::{Metric, Name};
 use crate::presence::{ActiveNode, Interest, OBSERVER};
 use crate::replica::Replica;
 use crate::replica::status::WITNESS;

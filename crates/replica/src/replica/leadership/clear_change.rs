@@ -11,9 +11,8 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use protocol::name::Metric;
 use raft::{NodeKey, Time};
-
-use crate::name::Metric;
 
 /// How long a clear advantage must last without another large step.
 pub(super) const CLEAR_HOLD: Duration = Duration::from_millis(500);

@@ -13,9 +13,9 @@
 
 use std::time::Duration;
 
+use protocol::name::Metric;
 use raft::{Configuration, Index, NodeKey, Time};
 
-use crate::name::Metric;
 use crate::presence::OBSERVER;
 use crate::replica::leadership::advantage::Advantages;
 use crate::replica::leadership::clear_change::MetricHistory;

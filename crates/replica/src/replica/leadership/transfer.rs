@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use protocol::wire::{Answer, Transfer};
 use raft::{NodeKey, Raft, Refusal, Time, TransferRefusal};
 
 use crate::replica::serve::asked::Asked;
 use crate::replica::{Availability, Event, Replica, TransferReason};
-use crate::wire::{Answer, Transfer};
 
 /// The transfer that is under way.
 #[derive(Default)]

@@ -26,15 +26,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use protocol::name::Metric;
+use protocol::wire::{Ancestry, Change, MemberOperation, Operation};
 use raft::{ChangeId, Configuration, Follower, MemberChange, NodeKey, Raft, Time};
 
 use crate::client::requests::Token;
-use crate::name::Metric;
 use crate::pair::Pair;
 use crate::presence::{ActiveNode, OBSERVER, PresenceEvent};
 use crate::replica::serve::asked::{Asked, Origin};
 use crate::replica::{Autopilot, Effect, Phase, Replica, TransferReason};
-use crate::wire::{Ancestry, Change, MemberOperation, Operation};
 
 /// To how many voters a cluster grows by itself.
 const TARGET: usize = 5;

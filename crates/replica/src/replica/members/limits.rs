@@ -4,13 +4,13 @@
 //! appends and snapshots to what reaches every member, so that ordinary traffic needs no parts and is
 //! understood by older builds; a single entry that is larger goes in parts (`parts.rs`).
 
+use protocol::channel::endpoint::TooLarge;
+use protocol::channel::parts::{ANY_PACKET, body_room};
+use protocol::name::MAX_NAME;
+use protocol::wire::{Write, to_vec};
 use raft::NodeKey;
 
-use crate::channel::endpoint::TooLarge;
-use crate::channel::parts::{ANY_PACKET, body_room};
-use crate::name::MAX_NAME;
 use crate::replica::Replica;
-use crate::wire::{Write, to_vec};
 
 /// The bytes of a consensus message beside entries or a snapshot's data and configuration: numbers of at
 /// most nine bytes each.

@@ -2,9 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use protocol::name::Name;
 use raft::Time;
-
-use crate::name::Name;
 
 /// Holds each node at most once.
 #[derive(Default)]

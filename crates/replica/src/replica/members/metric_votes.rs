@@ -10,9 +10,9 @@
 
 use std::time::Duration;
 
+use protocol::name::Metric;
 use raft::{ChangeId, Configuration, MemberChange, NodeKey, Raft, Time};
 
-use crate::name::Metric;
 use crate::replica::leadership::advantage::Advantages;
 use crate::replica::{Event, HandOver, Replica};
 

@@ -19,6 +19,7 @@ pub(super) mod voters;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use protocol::wire::{Answer, Change, LeaseChoice, Member, MemberOperation, Members};
 use raft::{
     ChangeError, ChangeId, ChangeRefusal, ClientId, MemberChange, NodeKey, Refusal, RequestNumber,
 };
@@ -27,7 +28,6 @@ use crate::presence::{ActiveNode, OBSERVER, Standing};
 use crate::replica::serve::asked::Asked;
 use crate::replica::status::WITNESS;
 use crate::replica::{Phase, Replica, StopReason, TransferReason};
-use crate::wire::{Answer, Change, LeaseChoice, Member, MemberOperation, Members};
 
 /// How many changes are remembered as answered.
 const MAX_ANSWERED: usize = 64;

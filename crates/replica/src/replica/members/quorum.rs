@@ -7,9 +7,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use protocol::name::Name;
 use raft::{NodeKey, Time};
 
-use crate::name::Name;
 use crate::replica::Replica;
 use crate::trouble::Trouble;
 

@@ -29,22 +29,22 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
+use protocol::channel::endpoint::{Endpoint, Incoming};
+use protocol::channel::link::Link;
+use protocol::channel::refused::Refused;
+use protocol::name::{Metric, Name};
+use protocol::state::{Action, KeyRange};
+use protocol::tags::Tags;
+use protocol::topic::Topic;
+use protocol::wire::{Body, RollAnswer, RollCall as Call, Write};
 use raft::{NodeKey, Raft, RequestNumber, Role, Term, Time};
 
-use crate::channel::endpoint::{Endpoint, Incoming};
-use crate::channel::link::Link;
-use crate::channel::refused::Refused;
-use crate::name::{Metric, Name};
 use crate::presence::agreed::{Agreed, AgreedNode, AgreedRole};
 use crate::presence::window::{MAX_WINDOW, draw_in};
 use crate::presence::{ActiveNode, Asks, PresenceEvent, Standing, Status};
 use crate::replica::members::metric_updates::MetricUpdates;
 use crate::replica::status::SOURCES;
 use crate::replica::{Event, Phase, Replica};
-use crate::state::{Action, KeyRange};
-use crate::tags::Tags;
-use crate::topic::Topic;
-use crate::wire::{Body, RollAnswer, RollCall as Call, Write};
 
 /// How many records one entry writes, and how many bytes of them.
 const BATCH: usize = 256;

@@ -5,11 +5,11 @@
 //! lead. A member that is offline holds up nothing: it may never come back, and if it comes back with its old
 //! build, it refuses what it cannot read and says so.
 
+use protocol::channel::frame::{OLDEST, USUAL};
+use protocol::wire::{payload_version, snapshot_version};
 use raft::{Durable, NodeKey};
 
-use crate::channel::frame::{OLDEST, USUAL};
 use crate::replica::Replica;
-use crate::wire::{payload_version, snapshot_version};
 
 impl Replica {
     /// Why what frame version 1 lacks cannot be used now.

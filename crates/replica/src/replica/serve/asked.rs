@@ -1,10 +1,9 @@
 //! A request that waits for its answer.
 
+use protocol::name::Name;
+use protocol::state::LeaseId;
+use protocol::wire::{GatherHint, Operation};
 use raft::{ClientId, RequestNumber};
-
-use crate::name::Name;
-use crate::state::LeaseId;
-use crate::wire::{GatherHint, Operation};
 
 /// Where an answer goes.
 #[derive(Clone, Debug, PartialEq, Eq)]

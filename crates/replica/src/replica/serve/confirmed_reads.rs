@@ -11,11 +11,11 @@
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
+use protocol::wire::{Answer, Reading};
 use raft::{ClientId, RequestNumber, Time};
 
 use crate::replica::Replica;
 use crate::replica::serve::asked::{Asked, Read};
-use crate::wire::{Answer, Reading};
 
 /// How many bytes of answers may wait for the broker, and for how long others wait then.
 const PORTION: usize = 1 << 20;

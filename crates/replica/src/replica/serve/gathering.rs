@@ -4,12 +4,12 @@
 //!
 //! A keep-alive that waits here is confirmed afterwards like any other read, so this changes only when it is answered.
 
+use protocol::state::LeaseId;
+use protocol::wire::{GatherHint, Gatherings};
 use raft::{LeaseSource, Options};
 
 use crate::replica::Replica;
 use crate::replica::serve::asked::{Asked, Read};
-use crate::state::LeaseId;
-use crate::wire::{GatherHint, Gatherings};
 
 impl Replica {
     /// When to renew leases, if the leader gathers keep-alives.

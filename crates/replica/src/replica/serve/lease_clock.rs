@@ -17,12 +17,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use protocol::state::leases::Leases;
+use protocol::state::store::Store;
+use protocol::state::{LeaseId, LeaseStatus};
+use protocol::wire::Answer;
 use raft::{RequestNumber, Term, Time};
-
-use crate::state::leases::Leases;
-use crate::state::store::Store;
-use crate::state::{LeaseId, LeaseStatus};
-use crate::wire::Answer;
 
 /// How many leases one entry ends at most, and with how many keys; a lease with more ends alone.
 const BATCH: usize = 256;

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use protocol::state::LeaseId;
+use protocol::wire::{Answer, Write};
+
 use crate::replica::Replica;
-use crate::state::LeaseId;
-use crate::wire::{Answer, Write};
 
 impl Replica {
     /// A quorum has confirmed that we lead: the lease lives, if there is one.

@@ -18,12 +18,14 @@ pub(super) mod watches;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use protocol::name::Name;
+use protocol::wire::{
+    Answer, Body, GatherHint, MAX_VALUE, Operation, Reply, Request, Write, command,
+};
 use raft::{ClientId, ReadId, Refusal, RequestNumber, Role};
 
 use crate::client::requests::older_leader;
-use crate::name::Name;
 use crate::replica::{Effect, Replica};
-use crate::wire::{Answer, Body, GatherHint, MAX_VALUE, Operation, Reply, Request, Write, command};
 use asked::{Asked, Origin, Read};
 use confirmed_reads::ConfirmedReads;
 use room::Fits;

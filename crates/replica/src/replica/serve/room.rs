@@ -18,14 +18,14 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use protocol::state::Action;
+use protocol::state::pair::PAIR_OVERHEAD;
+use protocol::state::store::Store;
+use protocol::state::store::draft::SizeChange;
+use protocol::wire::Write;
 use raft::{ClientId, RequestNumber};
 
-use crate::state::Action;
-use crate::state::pair::PAIR_OVERHEAD;
-use crate::state::store::Store;
-use crate::state::store::draft::SizeChange;
 use crate::trouble::Trouble;
-use crate::wire::Write;
 
 /// How many digits a counter has at most, with its sign.
 const NUMBER: usize = 20;

@@ -20,14 +20,14 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
+use protocol::state::{KeyRange, LeaseId, RangeReading, RangeRequest};
+use protocol::wire::{Answer, Write, command};
 use raft::{ClientId, Raft, ReadId, Refusal, RequestNumber, Term, Time};
 
 use crate::client::requests::Token;
 use crate::replica::interface::write_id::{RECORD_BYTES, record_key};
 use crate::replica::serve::room::Fits;
 use crate::replica::{Effect, LeaderTask, Replica, TaskEnd, Work, WriteId};
-use crate::state::{KeyRange, LeaseId, RangeReading, RangeRequest};
-use crate::wire::{Answer, Write, command};
 
 /// How soon to propose again what the leader had no room for.
 const SOON: Duration = Duration::from_millis(30);

@@ -6,12 +6,12 @@
 
 use std::time::Duration;
 
+use protocol::state::reserved::TOKEN_FLOOR;
+use protocol::state::tokens::MARGIN;
+use protocol::wire::{Ancestry, Write};
 use raft::{Index, Raft, Term, Time};
 
 use crate::replica::Replica;
-use crate::state::reserved::TOKEN_FLOOR;
-use crate::state::tokens::MARGIN;
-use crate::wire::{Ancestry, Write};
 
 /// How often the broker is told of new tokens at most. The margin covers those in between.
 const TELL_GAP: Duration = Duration::from_secs(1);

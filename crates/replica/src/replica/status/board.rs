@@ -3,15 +3,15 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use protocol::channel::endpoint::{Endpoint, Publish};
+use protocol::channel::link::{Live, Session};
+use protocol::tags::Tags;
 use raft::{Role, Time};
 
-use crate::channel::endpoint::{Endpoint, Publish};
-use crate::channel::link::{Live, Session};
 use crate::presence::{Condition, Status};
 use crate::replica::status::WITNESS;
 use crate::replica::status::hint::LeaderHint;
 use crate::replica::{Effect, Phase, Replica};
-use crate::tags::Tags;
 
 /// How often a status is published at most.
 const STATUS_GAP: Duration = Duration::from_millis(100);
@@ -39,7 +39,7 @@ pub(crate) struct StatusBoard {
     /// Another MQTT client has replaced the status.
     is_replaced: bool,
     pub(crate) hint: LeaderHint,
-    pub(crate) config_problem: Option<crate::wire::Problem>,
+    pub(crate) config_problem: Option<protocol::wire::Problem>,
 }
 
 impl StatusBoard {

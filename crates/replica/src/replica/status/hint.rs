@@ -4,15 +4,15 @@
 
 use std::time::Duration;
 
+use protocol::channel::endpoint::Publish;
+use protocol::name::Metric;
+use protocol::wire::Write;
 use raft::{LeadershipToken, Raft, Role, Term, Time};
 
-use crate::channel::endpoint::Publish;
 use crate::formation::evidence::MAX_HOLDERS;
-use crate::name::Metric;
 use crate::pair::Pair;
 use crate::replica::{Effect, Phase, Replica};
 use crate::stored_hint::{Tagged, tagged};
-use crate::wire::Write;
 
 /// How long the hint still shows keys after the last one is deleted, so that it does not change with every write.
 const KEYS_LINGER: Duration = Duration::from_secs(1);

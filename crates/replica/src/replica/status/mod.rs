@@ -11,14 +11,14 @@ pub(super) mod poll;
 pub(super) mod sizes;
 mod troubles;
 
+use protocol::channel::keys::{Incarnation, KeyRing};
+use protocol::name::{Metric, Name};
+use protocol::state::store::Store;
+use protocol::wire::{NodeFacts, NodeStatus};
 use raft::{Lease, Raft, Role, Term, Time};
 
-use crate::channel::keys::{Incarnation, KeyRing};
-use crate::name::{Metric, Name};
 use crate::presence::ActiveNode;
 use crate::replica::{Phase, Replica};
-use crate::state::store::Store;
-use crate::wire::{NodeFacts, NodeStatus};
 
 /// The roles of voters, as a status spells them.
 pub(super) const SOURCES: [&str; 5] = ["follower", "pre-candidate", "candidate", "leader", WITNESS];
@@ -159,7 +159,7 @@ impl Replica {
     }
 
     #[cfg(test)]
-    pub(crate) fn peers(&self) -> &crate::channel::peers::Peers {
+    pub(crate) fn peers(&self) -> &protocol::channel::peers::Peers {
         &self.endpoint.peers
     }
 

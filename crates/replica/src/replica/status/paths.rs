@@ -16,14 +16,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use protocol::channel::link::Link;
+use protocol::name::Name;
+use protocol::topic::Topic;
+use protocol::wire::{Body, Handshake, NodeReport, Path, Paths, name};
 use raft::Time;
 
-use crate::channel::link::Link;
-use crate::name::Name;
 use crate::replica::{Phase, Replica};
-use crate::topic::Topic;
 use crate::trouble::Trouble;
-use crate::wire::{Body, Handshake, NodeReport, Path, Paths, name};
 
 /// How long a test runs before a missing message counts as lost, on a fast link.
 const TEST_TIME: Duration = Duration::from_secs(1);

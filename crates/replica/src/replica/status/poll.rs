@@ -4,11 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use protocol::name::Name;
+use protocol::wire::{Body, NodeFacts, Paths, Problem};
 use raft::Time;
 
-use crate::name::Name;
 use crate::replica::{Phase, Replica};
-use crate::wire::{Body, NodeFacts, Paths, Problem};
 
 /// How long the answers of a poll are used without asking again.
 const FRESH: Duration = Duration::from_secs(1);

@@ -1,10 +1,10 @@
 //! How much a node holds and serves, for monitoring.
 
 use bytes::Bytes;
+use protocol::state::KeyRange;
+use protocol::state::queue::Queue;
 
 use crate::replica::Replica;
-use crate::state::KeyRange;
-use crate::state::queue::Queue;
 
 /// The prefixes of the keys of locks, semaphores and elections.
 const QUEUES: [&[u8]; 2] = [

@@ -4,7 +4,8 @@
 
 use std::mem::discriminant;
 
-use crate::channel::link::Link;
+use protocol::channel::link::Link;
+
 use crate::pair::Pair;
 use crate::replica::{Availability, Event, Phase, Replica};
 use crate::trouble::Trouble;

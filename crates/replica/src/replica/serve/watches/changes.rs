@@ -6,10 +6,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
+use protocol::state::history::cost;
+use protocol::state::store::Store;
 use raft::Time;
-
-use crate::state::history::cost;
-use crate::state::store::Store;
 
 /// Clients are told how far there is nothing for them whenever this part of the history has been replaced: the
 /// next node that leads must still keep what follows the place that they know.

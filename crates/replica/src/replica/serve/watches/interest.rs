@@ -3,8 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-
-use crate::state::KeyRange;
+use protocol::state::KeyRange;
 
 /// Watchers by what they watch.
 pub(super) struct Interest<W> {
@@ -104,8 +103,9 @@ fn take_out<K: Ord, W: Ord>(all: &mut BTreeMap<K, BTreeSet<W>>, watched: &K, wat
 
 #[cfg(test)]
 mod tests {
+    use protocol::wire::Value;
+
     use super::*;
-    use crate::wire::Value;
 
     /// For any ranges, the index finds exactly the watchers that a scan of all finds, each once.
     #[test]

@@ -19,16 +19,16 @@ mod stream;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
+use protocol::channel::endpoint::Endpoint;
+use protocol::name::Name;
+use protocol::state::history::cost;
+use protocol::state::store::Store;
+use protocol::state::{Cursor, KeyRange, Watched};
+use protocol::wire::{Body, WatchReply, WatchRequest};
 use raft::Time;
 
-use crate::channel::endpoint::Endpoint;
 use crate::client::requests::Token;
-use crate::name::Name;
 use crate::replica::interface::Effect;
-use crate::state::history::cost;
-use crate::state::store::Store;
-use crate::state::{Cursor, KeyRange, Watched};
-use crate::wire::{Body, WatchReply, WatchRequest};
 use changes::{Changed, Changes};
 use interest::Interest;
 use stream::Stream;
@@ -348,7 +348,7 @@ impl WatchServer<'_> {
         watcher: &Watcher,
         request: &WatchRequest,
     ) -> Option<Watched> {
-        let fits = request.range.keys_fit(crate::wire::MAX_KEY);
+        let fits = request.range.keys_fit(protocol::wire::MAX_KEY);
         if self.witness || !self.has_state || !fits {
             return Some(Watched::Unavailable);
         }

@@ -3,10 +3,9 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use protocol::state::Cursor;
+use protocol::wire::WatchRequest;
 use raft::Time;
-
-use crate::state::Cursor;
-use crate::wire::WatchRequest;
 
 /// How many pieces may be on their way.
 const MAX_PIECES: usize = 256;

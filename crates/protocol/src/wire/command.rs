@@ -1,0 +1,107 @@
+//! A write as it is stored in a log entry.
+
+use bytes::Bytes;
+use minicbor::{Decode, Encode};
+use raft::{ClientId, Command, Index, RequestNumber};
+
+use crate::wire::{Write, append_to, from_slice};
+
+/// Room for the encoding of a put beside its key and value.
+const PUT_OVERHEAD: usize = 64;
+
+/// The data of a command in the log.
+#[derive(Debug, Encode, Decode)]
+pub(crate) struct LoggedWrite {
+    #[n(0)]
+    pub(crate) settled: Option<RequestNumber>,
+    #[n(1)]
+    pub(crate) write: Write,
+    #[n(2)]
+    pub(crate) begun: Option<Index>,
+}
+
+impl LoggedWrite {
+    pub(crate) fn read(data: &Bytes) -> Result<LoggedWrite, minicbor::decode::Error> {
+        match LoggedWrite::read_put(data) {
+            Some(put) => Ok(put),
+            None => from_slice(data),
+        }
+    }
+
+    /// A put without a lease, as this build writes it: most writes are. Its value is no copy but a part of
+    /// the entry, which is little longer.
+    pub(crate) fn read_put(data: &Bytes) -> Option<LoggedWrite> {
+        let mut decoder = minicbor::Decoder::new(data);
+        let fields = decoder.array().ok()??;
+        let settled = decoder.decode().ok()?;
+        let is_put = decoder.array().ok()? == Some(3) && decoder.u32().ok()? == 0;
+        if !is_put {
+            return None;
+        }
+        let key = data.slice_ref(decoder.bytes().ok()?);
+        let value = data.slice_ref(decoder.bytes().ok()?);
+        let begun = match fields {
+            2 => None,
+            3 => decoder.decode().ok()?,
+            _ => return None,
+        };
+        (decoder.position() == data.len()).then_some(LoggedWrite {
+            settled,
+            write: Write::put(key, value),
+            begun,
+        })
+    }
+}
+
+/// A client's command for the log.
+pub fn command(
+    client: ClientId,
+    request: RequestNumber,
+    settled: Option<RequestNumber>,
+    begun: Option<Index>,
+    write: Write,
+) -> Command {
+    let mut data = Vec::with_capacity(match &write {
+        Write::Put { key, value, .. } => key.len() + value.len() + PUT_OVERHEAD,
+        _ => 0,
+    });
+    let logged = LoggedWrite {
+        settled,
+        write,
+        begun,
+    };
+    append_to(&logged, &mut data);
+    Command::new(client, request, data.into())
+}
+
+/// The leader's own command for the log; the number tells it which one was refused.
+pub fn own_command(number: RequestNumber, write: Write) -> Command {
+    command(OWN, number, None, None, write)
+}
+
+/// The client of the leader's own commands.
+pub const OWN: ClientId = ClientId(0);
+
+/// The lowest frame version in which a command may be said: an older build would apply it to nothing,
+/// and have another state from then on. It looks at the least that tells.
+pub(crate) fn command_version(command: &Command) -> u8 {
+    if command.client == OWN {
+        return LoggedWrite::read(&command.data).map_or(2, |logged| logged.write.version().max(2));
+    }
+    older(&command.data).map_or(2, |older| if older { 1 } else { 2 })
+}
+
+/// Whether a logged write is one that every build applies alike.
+fn older(data: &[u8]) -> Result<bool, minicbor::decode::Error> {
+    let mut decoder = minicbor::Decoder::new(data);
+    if decoder.array()? != Some(2) {
+        return Ok(false); // It says when its session began.
+    }
+    decoder.skip()?;
+    let fields = decoder.array()?;
+    Ok(match decoder.u32()? {
+        0 => fields == Some(3), // A put without a lease.
+        1 | 2 => true,
+        _ => false,
+    })
+}

@@ -1,0 +1,197 @@
+//! How a node is, and the proof that it is alive.
+
+use std::fmt;
+
+use bytes::Bytes;
+use minicbor::{Decode, Encode};
+use raft::NodeKey;
+
+use crate::channel::keys::Incarnation;
+use crate::name::Metric;
+use crate::wire::PairStatus;
+
+/// The status that a node reports to a client.
+#[derive(Clone, Debug, PartialEq, Encode, Decode)]
+pub struct NodeStatus {
+    /// The node's name.
+    #[n(0)]
+    pub node: String,
+    /// The node id.
+    #[n(1)]
+    pub key: NodeKey,
+    /// The node's role, as in the JSON output of `mqraft status`.
+    #[n(2)]
+    pub role: String,
+    /// The node's current term.
+    #[n(3)]
+    pub term: u64,
+    /// The leader that it follows.
+    #[n(4)]
+    pub leader: Option<String>,
+    /// The node's metric: `0.0` if it is unset, and `-0.0` if it is set to 0. See [`NodeStatus::metric_if_set`].
+    #[n(5)]
+    pub metric: f64,
+    /// The last index of its log.
+    #[n(6)]
+    pub last_index: u64,
+    /// The last index that it knows to be committed.
+    #[n(7)]
+    pub commit_index: u64,
+    /// The last index that it has applied.
+    #[n(8)]
+    pub applied_index: u64,
+    /// A checksum over everything that it has applied.
+    #[n(9)]
+    pub applied_digest: u32,
+    /// The store's revision.
+    #[n(10)]
+    pub revision: u64,
+    /// The names of the voters it knows.
+    #[n(11)]
+    pub voters: Vec<String>,
+    /// Whether it was the exclusive leader when it answered.
+    #[n(12)]
+    pub is_leader: bool,
+    /// The version of the program.
+    #[n(13)]
+    pub version: String,
+    /// The id of its process, which changes at each restart.
+    #[cbor(n(14), with = "minicbor::bytes")]
+    pub incarnation: [u8; 16],
+    /// A description of a problem that needs an operator, if there is one.
+    #[n(15)]
+    pub trouble: Option<String>,
+    /// The ids of the cluster keys that it accepts, beginning with the one that it encrypts with. Empty without a key,
+    /// and for older versions.
+    #[n(20)]
+    pub keys: Option<Vec<u8>>,
+}
+
+impl NodeStatus {
+    /// Returns the id of its process.
+    pub fn process(&self) -> Incarnation {
+        Incarnation(self.incarnation)
+    }
+
+    /// Returns the metric, if it is set. Nodes of the first release do not distinguish 0 from unset.
+    pub fn metric_if_set(&self) -> Option<f64> {
+        let metric = Metric::received(self.metric).ok()?;
+        metric.is_set().then(|| metric.value())
+    }
+}
+
+/// Everything that a node says when it is asked for its status.
+#[derive(Clone, Debug, PartialEq)]
+pub struct NodeFacts {
+    /// Its role and the position of its log.
+    pub status: NodeStatus,
+    /// The status of its tiebreaker, if it has one.
+    pub pair: Option<PairStatus>,
+    /// The nodes that it has direct connections with; `None` without `--direct`.
+    pub direct_peers: Option<Vec<String>>,
+    /// `None` from an earlier release.
+    pub report: Option<NodeReport>,
+}
+
+/// A node's problems, and its place in the site.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+pub struct NodeReport {
+    /// Its present problems, most serious first.
+    #[n(0)]
+    pub problems: Vec<Problem>,
+    /// A number that is equal for the nodes of one machine; `None` if the node cannot tell.
+    #[n(1)]
+    pub machine: Option<u64>,
+    /// How many brokers it was given.
+    #[n(2)]
+    pub brokers: u8,
+    /// How many of them it has a session with.
+    #[n(3)]
+    pub connected: u8,
+    /// How many of them run on its own machine.
+    #[n(4)]
+    pub local_brokers: u8,
+    /// The result of its test of the paths; `None` while the test is running.
+    #[n(5)]
+    pub paths: Option<Paths>,
+}
+
+/// The messages that have lately reached a node.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+pub struct Paths {
+    /// One entry for each other member. Empty on a node that is no member.
+    #[n(0)]
+    pub peers: Vec<Path>,
+    /// The broker is the tiebreaker, and has not delivered this node's flag or its peer's.
+    #[n(1)]
+    pub misses_flag: bool,
+}
+
+/// The ways by which one member's messages reach a node.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct Path {
+    /// The sender.
+    #[n(0)]
+    pub from: String,
+    /// The number of brokers that deliver them.
+    #[n(1)]
+    pub brokers: u8,
+    /// Whether a direct connection delivers them.
+    #[n(2)]
+    pub is_direct: bool,
+}
+
+/// Something that needs an operator's attention.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct Problem {
+    /// What is wrong.
+    #[n(0)]
+    pub summary: String,
+    /// What to do about it; empty if there is no advice.
+    #[n(1)]
+    pub remedy: String,
+}
+
+impl Problem {
+    /// Creates a problem. Neither part ends with a full stop.
+    pub fn new(summary: impl Into<String>, remedy: impl Into<String>) -> Problem {
+        Problem {
+            summary: summary.into(),
+            remedy: remedy.into(),
+        }
+    }
+}
+
+/// Both parts on one line.
+impl fmt::Display for Problem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let separator = match self.remedy.chars().next() {
+            None => "",
+            Some(first) if first.is_uppercase() => ". ",
+            Some(_) => ": ",
+        };
+        write!(f, "{}{separator}{}", self.summary, self.remedy)
+    }
+}
+
+/// Asks one node, or all, to prove that they live; see `replica/members/roll_call.rs`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct RollCall {
+    /// A number that the answer is to contain.
+    #[n(0)]
+    pub challenge: u64,
+    /// Within how many milliseconds to answer, at a random moment.
+    #[n(1)]
+    pub window_ms: u32,
+}
+
+/// Proves that a node lives, and repeats what it last said of itself.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct RollAnswer {
+    /// The number that was asked for.
+    #[n(0)]
+    pub echo: u64,
+    /// Its birth, as it stands under `nodes/`.
+    #[cbor(n(1), with = "raft::codec")]
+    pub birth: Bytes,
+}
