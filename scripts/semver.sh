@@ -49,14 +49,25 @@ check mqraft-http
 
 # cargo-semver-checks does not follow `pub use` into other crates. So the inner crates are checked too, but only a
 # finding about a name that the library exports is a failure: all else in them may change.
-result=0 lib=crates/node/src/lib.rs
-released=$(exported_from 'raft|replica|store|mqtt|::service|::integrations' <"$baseline/$lib")
-if grep -vxF "$(exported_from '\w+' <"$lib")" <<<"$released"; then
+result=0
+# What the library exports at its root, in the tree at this path.
+root_of() {
+  find "$1/crates/node/src" -maxdepth 1 \( -name lib.rs -o -name compat.rs \) -exec cat {} +
+}
+released=$(root_of "$baseline" | exported_from 'raft|replica|store|mqtt|::service|::integrations')
+if grep -vxF "$(root_of . | exported_from '\w+')" <<<"$released"; then
   echo "the library no longer exports the names above"
   result=1
 fi
-for crate in raft replica store mqtt service integrations; do
-  exported=$(exported_from "$crate" <"$lib" | grep -xF "$released")
+# The library gets protocol's types through replica. The copy exports them as replica does, for a release that had them there.
+in_protocol=$(exported_from protocol <crates/replica/src/lib.rs)
+tr -d '\n' <crates/replica/src/lib.rs | grep -oP 'pub use protocol::[^;]+;' | sed 's/protocol::/crate::/' >>"$current/crates/protocol/src/lib.rs"
+for crate in raft replica store mqtt service integrations protocol; do
+  exported=$(root_of . | exported_from "${crate/protocol/replica}" | grep -xF "$released")
+  case $crate in
+    replica) exported=$(grep -vxF "$in_protocol" <<<"$exported") ;;
+    protocol) exported=$(grep -xF "$in_protocol" <<<"$exported") ;;
+  esac
   if [ ! -d "$baseline/crates/$crate" ]; then
     # The release had this crate's types in replica, which stands in for it.
     unpack

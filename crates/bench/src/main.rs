@@ -46,8 +46,12 @@ mod command;
 mod commits;
 mod consumer;
 mod counters;
-#[allow(unused_imports, reason = "its own tests are none here")]
-#[path = "../../mqraft/src/settings/duration.rs"]
+#[allow(
+    unused_imports,
+    unreachable_pub,
+    reason = "shared with the daemon, which exports and tests it"
+)]
+#[path = "../../daemon/src/settings/duration.rs"]
 mod duration;
 mod election;
 mod etcd;

@@ -89,7 +89,7 @@ impl Failure {
     /// Continues the message with a text that has names of options in braces.
     pub(crate) fn naming(self, names: &str) -> Failure {
         Failure {
-            names: names.to_owned(),
+            names: names.into(),
             ..self
         }
     }

@@ -5,23 +5,27 @@ use std::process::ExitCode;
 
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
 use clap_complete::Shell;
+use daemon::exit::{EXIT_CODES, Exit, Failure};
+use daemon::service::args::RunArgs;
+#[cfg(target_os = "linux")]
+use daemon::service::check;
+#[cfg(target_os = "linux")]
+use daemon::service::kind;
+use daemon::settings::LogFlags;
+#[cfg(target_os = "linux")]
+use host::process::reexec;
+#[cfg(target_os = "linux")]
+use host::process::watchdog;
 
 #[cfg(feature = "demo")]
 use crate::bench;
 use crate::commands::{
     cluster_settings, config, doctor, homeassistant, init, key, keygen, leader, member, node,
-    nodes, run, service, setup, snapshot, state, status, take_over, transfer,
+    nodes, service, setup, snapshot, state, status, take_over, transfer,
 };
 use crate::context::Context;
-use crate::exit::{EXIT_CODES, Exit, Failure};
 use crate::help;
 use crate::output::{self, Format};
-#[cfg(target_os = "linux")]
-use crate::process::{reexec, watchdog};
-use crate::service::args::RunArgs;
-#[cfg(target_os = "linux")]
-use crate::service::{check, kind};
-use crate::settings::LogFlags;
 
 /// The sources of settings, for `--help`.
 const SETTINGS: &str = "\
@@ -113,7 +117,7 @@ pub(crate) enum Command {
     Barrier(state::Barrier),
     Work(state::Work),
     Run(Box<RunArgs>),
-    Lock(run::LockArgs),
+    Lock(daemon::service::command::LockArgs),
     #[cfg(target_os = "linux")]
     #[command(name = reexec::WATCHDOG, hide = true)]
     Watchdog(watchdog::WatchdogArgs),
@@ -229,11 +233,11 @@ impl Command {
             Command::Barrier(args) => args.run(&context).await,
             Command::Work(args) => args.run(&context).await,
             #[cfg(target_os = "linux")]
-            Command::Run(args) => return args.run(&context).await,
+            Command::Run(args) => return args.run(context.config, crate::output::line).await,
             #[cfg(target_os = "linux")]
-            Command::Lock(args) => return args.run(&context).await,
+            Command::Lock(args) => return args.run(context.config).await,
             #[cfg(target_os = "linux")]
-            Command::Launch => crate::service::config::launch().await,
+            Command::Launch => daemon::service::config::launch().await,
             #[cfg(target_os = "linux")]
             Command::Watchdog(_)
             | Command::Exec(_)

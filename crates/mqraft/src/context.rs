@@ -4,15 +4,15 @@ use std::cell::OnceCell;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use daemon::exit::{Exit, Failure};
+use daemon::settings::{self, Connection, ConnectionArgs, Layer, Reader};
 use raft_over_mqtt::Client;
 use raft_over_mqtt::admin::{ClusterFacts, NodeStatus, Voters};
 use raft_over_mqtt::config::Timeout;
 use raft_over_mqtt::error::DisconnectReason;
 use raft_over_mqtt::kv::Kv;
 
-use crate::exit::{Exit, Failure};
 use crate::output::Format;
-use crate::settings::{self, Connection, ConnectionArgs, Layer, Reader};
 use crate::status::statuses::{STATUS_WAIT, ask_all};
 
 /// How many commit times a command takes to connect, to be admitted and to have its answer.

@@ -3,10 +3,10 @@
 use std::ffi::OsString;
 
 use clap::{CommandFactory, FromArgMatches};
+use daemon::settings::{Connection, Layer, NodeFlags, NodeSettings};
 
 use crate::cli::Cli;
 use crate::commands::setup::invitation::{Invitation, armor};
-use crate::settings::{Connection, Layer, NodeFlags, NodeSettings};
 
 /// Reads the text of a configuration file.
 pub fn file(text: &str) {

@@ -1,9 +1,8 @@
 //! Tips for a command line that was refused: the habits of etcdctl and mosquitto_pub, and pasted text.
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
-
-use crate::pasted;
-use crate::service::args::keys::Key;
+use daemon::pasted;
+use daemon::service::args::keys::Key;
 
 /// The commands that take keys.
 const OF_KEYS: [&str; 7] = ["get", "del", "delete", "list", "watch", "put", "export"];

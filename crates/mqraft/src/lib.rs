@@ -1,64 +1,46 @@
 //! The `mqraft` program, which runs nodes and services and administers a cluster.
 //!
-//! It is built on the `raft-over-mqtt` library and the rules in the `service` crate. Everything
-//! runs on one thread, except for disk I/O, logging and the HTTP server.
+//! This crate parses the command line and prints the answers. The `raft-over-mqtt` library talks to
+//! the cluster, and the `daemon` crate runs a node with its services. Everything runs on one thread,
+//! except for disk I/O, logging and the HTTP server.
 //!
-//! - `cli` lists the commands, and `commands` implements them. Start there.
-//! - `settings` merges flags, environment variables and the configuration file.
-//! - `service` runs a program on one machine at a time, and `process` controls its processes.
-//! - `exit` defines the exit codes.
+//! `cli` lists the commands, and `commands` implements them. Start there.
 //!
 //! The binary only calls [`main`]. The rest is a library so that Cargo can compile it in parallel
 //! with its dependencies.
 
-mod arguments;
 #[cfg(feature = "demo")]
 mod bench;
 mod cli;
 mod commands;
 mod context;
-mod escape;
-mod exit;
 #[cfg(fuzzing)]
 pub mod fuzzing;
 mod habits;
 mod help;
-#[cfg(feature = "http")]
-mod http;
-mod interrupt;
-mod key_file;
 #[cfg(feature = "demo")]
 mod local;
-mod log;
-mod node;
-mod node_socket;
 mod output;
-mod pasted;
-#[cfg(target_os = "linux")]
-mod process;
-mod procfs;
 #[cfg(feature = "demo")]
 mod screen;
 mod secret_file;
-mod service;
-mod settings;
 mod status;
-mod systemd;
 
 use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser};
+use daemon::exit::{self, Exit, Failure};
+use daemon::log;
 use tracing::level_filters::LevelFilter;
 
 use cli::{Cli, Command, General};
 use context::Context;
-use exit::{Exit, Failure};
 use output::Format;
 
 /// The whole program, with the arguments and the environment of this process.
 pub fn main() -> ExitCode {
     raft_over_mqtt::__private::Language::CommandLine.select();
-    let arguments = arguments::own();
+    let arguments = host::arguments::own();
     let words = habits::own_words(&arguments);
     let parsed = Cli::parse_lean(&arguments).map_or_else(|| Cli::try_parse_from(&arguments), Ok);
     let parsed = parsed.map_err(|said| help::in_full(said, Cli::command, &words));
@@ -82,15 +64,15 @@ pub fn main() -> ExitCode {
     let command = match command {
         // These stand between mqraft and its program or a check, and need no log and no settings.
         #[cfg(target_os = "linux")]
-        Command::Watchdog(args) => return process::watchdog::run(args),
+        Command::Watchdog(args) => return host::process::watchdog::run(args),
         #[cfg(target_os = "linux")]
-        Command::Exec(args) => return process::watchdog::exec(args),
+        Command::Exec(args) => return host::process::watchdog::exec(args),
         #[cfg(target_os = "linux")]
         Command::Check(args) => return args.run(),
         #[cfg(target_os = "linux")]
-        Command::StartStage(args) => return service::kind::start(args),
+        Command::StartStage(args) => return daemon::service::kind::start(args),
         #[cfg(target_os = "linux")]
-        Command::StopStage(args) => return service::kind::stop(args),
+        Command::StopStage(args) => return daemon::service::kind::stop(args),
         command => command,
     };
     if let Some(mistake) = habits::mistake(&words, Cli::command) {

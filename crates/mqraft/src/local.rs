@@ -8,14 +8,13 @@ use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Instant;
 
+use daemon::exit::{Exit, Failure};
+use daemon::settings::Span;
 use rustix::process::{Pid, Signal, kill_process};
 use serde::Deserialize;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, ChildStdout, Command};
 use tokio::sync::mpsc;
-
-use crate::exit::{Exit, Failure};
-use crate::settings::Span;
 
 /// The flags that `demo` and `bench` pass on to their nodes.
 #[derive(clap::Args, Clone, Copy, Default)]

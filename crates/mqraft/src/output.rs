@@ -5,12 +5,11 @@ use std::sync::LazyLock;
 
 use base64::Engine;
 use clap::ValueEnum;
+use daemon::exit::{Exit, Failure};
+use daemon::log;
+use host::escape;
+pub(crate) use host::escape::printable;
 use serde_json::{Map, Value, json};
-
-use crate::escape;
-pub(crate) use crate::escape::printable;
-use crate::exit::{Exit, Failure};
-use crate::log;
 
 /// Whether stdout is a terminal.
 static IS_TERMINAL: LazyLock<bool> = LazyLock::new(|| io::stdout().is_terminal());

@@ -2,7 +2,8 @@
 
 use std::io::{self, IsTerminal, Write};
 
-use crate::escape;
+use host::escape;
+
 use crate::output::Format;
 
 /// How what goes on is shown.

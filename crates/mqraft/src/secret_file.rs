@@ -5,10 +5,9 @@ use std::io::{self, ErrorKind, Write};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
 use std::path::Path;
 
+use daemon::exit::{Exit, Failure};
+use daemon::settings::places::sudo_hint;
 use raft_over_mqtt::__private::leave_to_owner;
-
-use crate::exit::{Exit, Failure};
-use crate::settings::places::sudo_hint;
 
 /// The mode of a file that only its owner may read.
 pub(crate) const SECRET: u32 = 0o600;

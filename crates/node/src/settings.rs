@@ -8,7 +8,7 @@
 /// - A doc comment, which is the help text.
 /// - `name: Type`. `data_dir` is the flag `--data-dir`, the variable `MQRAFT_DATA_DIR` and the file key `data-dir`.
 ///   The caller defines `Time`, `Version` and `LogFormat`, since each face spells them in its own way.
-/// - In braces, fields of `Spec` in `crates/mqraft/src/settings/spec.rs`: default, aliases, conflicts and others.
+/// - In braces, fields of `Spec` in `crates/daemon/src/settings/spec.rs`: default, aliases, conflicts and others.
 /// - `option NAME`, if the packages take the same value. JavaScript spells `NAME` in camel case.
 /// - `=> CLOSURE` after that, if the value goes straight to a [`NodeBuilder`](crate::NodeBuilder).
 ///

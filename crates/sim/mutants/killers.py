@@ -15,7 +15,7 @@ PANIC = re.compile(r"panicked at (\S+?):\d+:\d+:\n(.*)")
 
 
 RAFT, REPLICA, STORE, MQTT = (Path("crates", name) for name in ("raft", "replica", "store", "mqtt"))
-SERVICE, INTEGRATIONS = Path("crates/service"), Path("crates/integrations")
+PROTOCOL, SERVICE, INTEGRATIONS = (Path("crates", name) for name in ("protocol", "service", "integrations"))
 
 
 @dataclass
@@ -43,6 +43,7 @@ SUITES = {
         Suite(RAFT, ("--test", "bookkeeping"), ("bookkeeping",)),
         Suite(REPLICA),
     ],
+    PROTOCOL: [Suite(PROTOCOL), Suite(REPLICA)],
     REPLICA: [Suite(REPLICA)],
     SERVICE: [Suite(SERVICE)],
     INTEGRATIONS: [Suite(INTEGRATIONS)],

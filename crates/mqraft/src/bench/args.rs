@@ -3,10 +3,10 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use daemon::settings::{BrokerArgs, ConnectionArgs, Span};
 use serde::Serialize;
 
 use crate::local::Timing;
-use crate::settings::{BrokerArgs, ConnectionArgs, Span};
 
 /// The hidden command by which `bench` starts observers that it can kill.
 pub(crate) const OBSERVERS: &str = "__observers";

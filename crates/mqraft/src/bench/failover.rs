@@ -14,12 +14,12 @@
 
 use std::time::{Duration, Instant};
 
+use daemon::exit::Failure;
 use raft_over_mqtt::__private::Probe;
 use raft_over_mqtt::Client;
 
 use super::report::{What, floor, ours};
 use super::stage::{DEADLINE, Stage};
-use crate::exit::Failure;
 use crate::local::News;
 
 const ECHO: What = floor("round_trip", "publish there and back");

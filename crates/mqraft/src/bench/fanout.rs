@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
 use bytes::Bytes;
+use daemon::exit::{Exit, Failure};
 use raft_over_mqtt::__private::Probe;
 use raft_over_mqtt::RaftNode;
 use raft_over_mqtt::kv::{KeyEvent, KeyRange, Kv};
@@ -20,7 +21,6 @@ use tokio::sync::mpsc;
 use super::report::{What, floor, ours};
 use super::stage::{DEADLINE, Stage};
 use super::thread::Thread;
-use crate::exit::{Exit, Failure};
 
 const FLOOR: What = floor("fanout", "publish until the last session has it");
 const PUT: What = ours("put", "put at the leader");

@@ -21,13 +21,13 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use bytes::{BufMut, Bytes, BytesMut};
+use daemon::exit::{Exit, Failure};
 use raft_over_mqtt::__private::{Probe, Probed};
 use raft_over_mqtt::Mqtt;
 use tokio::sync::oneshot;
 
 use super::samples::Samples;
 use super::thread::{Ready, Thread, cannot_start, gone};
-use crate::exit::{Exit, Failure};
 
 /// What is written goes into blocks that exist, as a node's log does: no sync carries a new length.
 const FILE_BYTES: u64 = 4 << 20;

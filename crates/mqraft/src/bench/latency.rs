@@ -6,12 +6,12 @@
 use std::time::Instant;
 
 use bytes::Bytes;
+use daemon::exit::Failure;
 use raft_over_mqtt::RaftNode;
 
 use super::floor::Floor;
 use super::report::{What, floor, ours};
 use super::stage::Stage;
-use crate::exit::Failure;
 
 const SYNC: What = floor("sync", "write and sync");
 const ECHO: What = floor("round_trip", "publish there and back");

@@ -21,10 +21,11 @@ use std::time::Duration;
 
 pub(crate) use args::{BenchCommand, OBSERVERS, Observers};
 
+use daemon::exit::Failure;
+use daemon::settings::{Connection, Reader};
+use host::interrupt::interrupted;
+
 use crate::context::Context;
-use crate::exit::Failure;
-use crate::interrupt::interrupted;
-use crate::settings::{Connection, Reader};
 use stage::Stage;
 
 impl BenchCommand {

@@ -8,6 +8,9 @@ use std::collections::BTreeSet;
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
+use daemon::exit::{Exit, Failure};
+use daemon::settings::Connection;
+use host::interrupt::watch_stdin;
 use raft_over_mqtt::__private::Probe;
 use raft_over_mqtt::Mqtt;
 use raft_over_mqtt::presence::{AgreedChange, AgreedChanges, AgreedMembers, Observer};
@@ -18,10 +21,7 @@ use super::args::OBSERVERS;
 use super::failover::says_offline;
 use super::report::{What, floor, ours};
 use super::stage::Stage;
-use crate::exit::{Exit, Failure};
-use crate::interrupt::watch_stdin;
 use crate::local;
-use crate::settings::Connection;
 
 const SESSIONS: What = floor("sessions", "as many sessions, each heard");
 const SESSION: What = floor("session", "one session, heard");

@@ -8,6 +8,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use daemon::exit::{Exit, Failure};
+use daemon::settings::{self, Span};
 use raft_over_mqtt::__private::Probe;
 use raft_over_mqtt::broker::EmbeddedBroker;
 use raft_over_mqtt::{Client, ClusterKey, Mqtt, RaftNode};
@@ -21,11 +23,9 @@ use super::report::{Report, What};
 use super::samples::Samples;
 use super::thread::Thread;
 use super::view::View;
-use crate::exit::{Exit, Failure};
 use crate::local::{Cluster, News, Node, kill_all};
 use crate::output::Format;
 use crate::secret_file;
-use crate::settings::{self, Span};
 
 /// How long a cluster may take to be formed, or to have a leader again.
 pub(super) const DEADLINE: Duration = Duration::from_secs(30);

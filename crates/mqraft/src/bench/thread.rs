@@ -3,9 +3,8 @@
 use std::io;
 use std::thread::JoinHandle;
 
+use daemon::exit::{Exit, Failure};
 use tokio::sync::{mpsc, oneshot};
-
-use crate::exit::{Exit, Failure};
 
 /// A thread with a runtime of its own; ends when dropped.
 pub(super) struct Thread {

@@ -5,6 +5,7 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use daemon::exit::Failure;
 use raft_over_mqtt::kv::Kv;
 use raft_over_mqtt::{Client, Error};
 use tokio::sync::oneshot;
@@ -15,7 +16,6 @@ use super::report::{What, floor, ours};
 use super::samples::Samples;
 use super::stage::Stage;
 use super::thread::Thread;
-use crate::exit::Failure;
 
 const ECHO: What = floor("publishes", "a publish each, there and back");
 const BATCH: What = floor("batches", "as many in one append, one sync each");

@@ -3,8 +3,9 @@
 
 use std::time::{Duration, Instant};
 
+use daemon::exit::Failure;
+
 use super::report::Report;
-use crate::exit::Failure;
 use crate::output::{Format, Lines};
 use crate::screen::{Mode, Screen};
 

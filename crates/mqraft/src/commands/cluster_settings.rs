@@ -4,13 +4,13 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
+use daemon::exit::Failure;
+use daemon::settings::{ConnectionArgs, Span};
 use raft_over_mqtt::admin::{LeaseChoice, LeaseSource};
 use serde_json::json;
 
 use crate::context::Context;
-use crate::exit::Failure;
 use crate::output;
-use crate::settings::{ConnectionArgs, Span};
 
 /// Shows or changes the settings that all members share.
 #[derive(Args)]
@@ -79,7 +79,7 @@ impl ClusterSettings {
         let (settings, source) = (agreed.settings, agreed.lease_source());
         let lease = settings.lease();
         if fixes && source != LeaseSource::Operator {
-            crate::log::raw_line(&format!(
+            daemon::log::raw_line(&format!(
                 "warning: the leader runs an older build, which may change a lease of {lease:?}: repeat this command when all nodes are upgraded"
             ));
         }

@@ -3,15 +3,15 @@
 use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
+use daemon::exit::{Exit, Failure};
+use daemon::service::config::reload::{self, Target};
+use daemon::service::config::{Checked, check};
+use daemon::settings::{self, NodeFlags, Reader};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 
 use crate::context::Context;
-use crate::exit::{Exit, Failure};
 use crate::output::{self, printable};
-use crate::service::config::reload::{self, Target};
-use crate::service::config::{Checked, check};
-use crate::settings::{self, NodeFlags, Reader};
 
 /// Checks this machine's configuration file, or has its node read the file again.
 #[derive(Subcommand)]

@@ -1,14 +1,14 @@
 //! `mqraft homeassistant remove`.
 
 use clap::Subcommand;
+use daemon::exit::Failure;
+use daemon::settings::{Connection, ConnectionArgs, DISCOVERY_PREFIX, Reader};
 use raft_over_mqtt::admin::remove_from_home_assistant;
 use raft_over_mqtt::config::Timeout;
 use serde_json::json;
 
 use crate::context::Context;
-use crate::exit::Failure;
 use crate::output::{self, Format};
-use crate::settings::{Connection, ConnectionArgs, DISCOVERY_PREFIX, Reader};
 
 /// Removes the cluster's device from Home Assistant.
 #[derive(Subcommand)]

@@ -3,6 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
+use daemon::exit::{Exit, Failure};
+use daemon::settings::{ConnectionArgs, read_key_file};
 use raft_over_mqtt::__private::input;
 use raft_over_mqtt::KeyFile;
 use raft_over_mqtt::admin::NodeStatus;
@@ -10,9 +12,7 @@ use raft_over_mqtt::error::KeyFileError;
 use serde_json::{Value, json};
 
 use crate::context::Context;
-use crate::exit::{Exit, Failure};
 use crate::output::{self, Format};
-use crate::settings::{ConnectionArgs, read_key_file};
 use crate::status::statuses::ask_all;
 
 /// Rotates the cluster key while the cluster runs.

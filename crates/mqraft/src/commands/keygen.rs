@@ -3,10 +3,10 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use daemon::exit::Failure;
 use serde_json::json;
 
 use crate::context::Context;
-use crate::exit::Failure;
 use crate::{output, secret_file};
 
 /// Creates a cluster key: the secret that all nodes and clients share.

@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use clap::Args;
+use daemon::exit::Failure;
+use daemon::settings::{ConnectionArgs, Reader};
 use raft_over_mqtt::Client;
 use raft_over_mqtt::admin::NodeStatus;
 use serde_json::json;
 
 use crate::context::Context;
-use crate::exit::Failure;
 use crate::output::{self, Format};
-use crate::settings::{ConnectionArgs, Reader};
 use crate::status::statuses::{FIRST_WAIT, STATUS_WAIT, ask_all, leader_of};
 
 /// How often `leader --watch` asks the nodes.

@@ -1,14 +1,14 @@
 //! `mqraft member`.
 
 use clap::Subcommand;
+use daemon::exit::{Exit, Failure};
+use daemon::settings::ConnectionArgs;
 use raft_over_mqtt::Client;
 use raft_over_mqtt::admin::{Change, Member, MemberOperation, Members};
 use serde_json::{Value, json};
 
 use crate::context::Context;
-use crate::exit::{Exit, Failure};
 use crate::output;
-use crate::settings::ConnectionArgs;
 
 /// Lists and changes the members: the nodes that belong to the cluster, online or not.
 ///

@@ -18,7 +18,6 @@ pub(crate) mod member;
 pub(crate) mod node;
 pub(crate) mod nodes;
 mod question;
-pub(crate) mod run;
 pub(crate) mod service;
 mod service_add;
 mod service_drill;

@@ -3,6 +3,12 @@
 use std::time::SystemTime;
 
 use clap::Args;
+use daemon::exit::Failure;
+use daemon::node::{Running, reads_files};
+use daemon::service::config::Services;
+use daemon::settings::{NodeFlags, NodeSettings, Reader};
+use daemon::systemd;
+use host::interrupt::{Terminal, listen, watch_stdin};
 use raft_over_mqtt::admin::LegacyStatus;
 use raft_over_mqtt::{RaftNode, Status};
 use serde_json::{Value, json};
@@ -10,13 +16,7 @@ use tokio::signal::unix::{Signal, SignalKind};
 use tokio::sync::oneshot;
 
 use crate::context::Context;
-use crate::exit::Failure;
-use crate::interrupt::{Terminal, listen, watch_stdin};
-use crate::node::{Running, reads_files};
 use crate::output::{self, Format};
-use crate::service::config::Services;
-use crate::settings::{NodeFlags, NodeSettings, Reader};
-use crate::systemd;
 
 #[derive(Args)]
 pub(crate) struct NodeArgs {

@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Args;
+use daemon::exit::Failure;
+use daemon::settings::ConnectionArgs;
 use raft_over_mqtt::Error;
 use raft_over_mqtt::admin::{NodeStatus, Voters};
 use raft_over_mqtt::kv::Kv;
@@ -10,9 +12,7 @@ use raft_over_mqtt::presence::{AgreedMembers, AgreedNode, AgreedRole};
 use serde_json::{Value, json};
 
 use crate::context::Context;
-use crate::exit::Failure;
 use crate::output::{self, Format};
-use crate::settings::ConnectionArgs;
 use crate::status::report;
 use crate::status::statuses::{agreed, ask_all};
 

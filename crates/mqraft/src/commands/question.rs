@@ -2,7 +2,7 @@
 
 use std::io;
 
-use crate::exit::Failure;
+use daemon::exit::Failure;
 
 /// Asks on stderr, and returns the answer without the spaces around it.
 pub(super) fn ask(question: &str) -> Result<String, Failure> {

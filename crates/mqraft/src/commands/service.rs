@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use clap::Subcommand;
+use daemon::exit::{Exit, Failure};
+use daemon::settings::{ConnectionArgs, Span};
 use raft_over_mqtt::kv::Kv;
 use raft_over_mqtt::service::{
     FilesBehind, GivenOrder, Maintenance, Order, Outcome, ServiceStatus, Standby,
@@ -13,9 +15,7 @@ use super::service_maintenance::maintain;
 use super::service_order::{Giving, joined, line, too_late};
 use super::service_remove::remove_here;
 use crate::context::Context;
-use crate::exit::{Exit, Failure};
 use crate::output::{self, printable};
-use crate::settings::{ConnectionArgs, Span};
 use crate::status::service_table;
 
 /// How long `accept-copy` waits for a standby to become ready.

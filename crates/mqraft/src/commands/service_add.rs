@@ -4,16 +4,16 @@ use std::path::Path;
 use std::sync::LazyLock;
 
 use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
+use daemon::exit::{Exit, Failure};
+use daemon::service::config::{self, Definition};
+use daemon::settings::Layer;
 use serde_json::json;
 
 use super::init::paths::for_shell;
 use super::init::section::text_of;
 use super::service_file::{ConfigFile, with_next};
 use crate::context::Context;
-use crate::exit::{Exit, Failure};
 use crate::output;
-use crate::service::config::{self, Definition};
-use crate::settings::Layer;
 
 /// The flags of `mqraft run` that are keys.
 pub(super) static FLAGS: LazyLock<Vec<Arg>> = LazyLock::new(config::key_flags);

@@ -3,15 +3,15 @@
 use std::io::{self, IsTerminal};
 
 use clap::Args;
+use daemon::exit::{Exit, Failure};
+use daemon::settings::Span;
 use raft_over_mqtt::service::{DrillState, DrillStatus, GivenDrill};
 use serde_json::json;
 
 use super::question::ask;
 use super::service_order::{Giving, too_late};
 use crate::context::Context;
-use crate::exit::{Exit, Failure};
 use crate::output::{self, Format, printable};
-use crate::settings::Span;
 
 /// Moves a service to each standby and back, waits for its health, and reports the times.
 #[derive(Args)]

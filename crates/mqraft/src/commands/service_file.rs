@@ -6,13 +6,14 @@ use std::io::{self, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
 use std::path::{Path, PathBuf};
 
+use daemon::exit::{Exit, Failure};
+use daemon::service::config::reload::{self, Target};
+use daemon::service::config::{self, Checked};
+use daemon::settings::{self, Layer, Reader};
+
 use super::init::paths::cannot;
 use crate::context::Context;
-use crate::exit::{Exit, Failure};
 use crate::output::printable;
-use crate::service::config::reload::{self, Target};
-use crate::service::config::{self, Checked};
-use crate::settings::{self, Layer, Reader};
 
 /// The file, which no other such command changes while this lives.
 pub(super) struct ConfigFile {

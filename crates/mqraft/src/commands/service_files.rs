@@ -5,13 +5,13 @@ use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
 use clap::Args;
+use daemon::exit::{Exit, Failure};
+use daemon::settings::ConnectionArgs;
 use raft_over_mqtt::service::{StoredFile, StoredFileKind, StoredFiles};
 use serde_json::{Map, Value, json};
 
 use crate::context::Context;
-use crate::exit::{Exit, Failure};
 use crate::output::{self, printable};
-use crate::settings::ConnectionArgs;
 use crate::status::service_table::{ago, now_ms};
 
 /// Lists or fetches the stored copy of a service's --sync-dir.

@@ -1,14 +1,14 @@
 //! `mqraft service history`, and the lines of `mqraft events` about services.
 
 use clap::Args;
+use daemon::exit::Failure;
+use daemon::settings::ConnectionArgs;
 use raft_over_mqtt::__private::utc;
 use raft_over_mqtt::service::ServiceEvent;
 use serde_json::json;
 
 use crate::context::Context;
-use crate::exit::Failure;
 use crate::output::{self, Format, printable};
-use crate::settings::ConnectionArgs;
 
 /// Shows the last hundred starts, moves and failures of a service, each with its cause and downtime, and a failure
 /// with the last lines of the program's stderr.

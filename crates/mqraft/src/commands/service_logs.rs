@@ -6,6 +6,12 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use clap::Args;
+use daemon::exit::{Exit, Failure};
+use daemon::log::buffer::Piece;
+use daemon::log::{self, journal};
+use daemon::service::config::query::{self, Query};
+use daemon::settings::{self, ConnectionArgs, Reader, Section, places};
+use host::escape;
 use raft_over_mqtt::service::ServiceStatus;
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
@@ -13,13 +19,7 @@ use tokio::net::unix::pipe;
 use tokio::process::Command;
 
 use crate::context::Context;
-use crate::escape;
-use crate::exit::{Exit, Failure};
-use crate::log::buffer::Piece;
-use crate::log::{self, journal};
 use crate::output::{self, printable};
-use crate::service::config::query::{self, Query};
-use crate::settings::{self, ConnectionArgs, Reader, Section, places};
 
 /// How long the cluster may take to say where the service runs. The output does not depend on it.
 const CLUSTER_WAIT: Duration = Duration::from_secs(3);
@@ -185,7 +185,7 @@ impl LogsArgs {
             options.extend(self.follow.then(|| "--follow".to_owned()));
             return show_tool(
                 context,
-                &crate::service::kind::container_logs(name, &options).await?,
+                &daemon::service::kind::container_logs(name, &options).await?,
             )
             .await;
         }

@@ -1,13 +1,13 @@
 //! `mqraft service restart`, `pause` and `resume`.
 
+use daemon::exit::{Exit, Failure};
+use daemon::settings::Span;
 use raft_over_mqtt::service::{Maintenance, Outcome};
 use serde_json::json;
 
 use super::service_order::{Giving, line, too_late};
 use crate::context::Context;
-use crate::exit::{Exit, Failure};
 use crate::output::{self, printable};
-use crate::settings::Span;
 
 pub(super) async fn maintain(
     context: &Context,

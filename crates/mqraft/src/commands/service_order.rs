@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use clap::Args;
+use daemon::exit::{Exit, Failure};
+use daemon::settings::{ConnectionArgs, Span};
 use raft_over_mqtt::service::{OrderReport, Outcome, ServiceState};
 
-use crate::exit::{Exit, Failure};
 use crate::output::printable;
-use crate::settings::{ConnectionArgs, Span};
 use crate::status::service_table;
 
 /// The flags of a command that gives an order.

@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
+use daemon::exit::{Exit, Failure};
+use daemon::settings::{ConnectionArgs, Reader, editing, places};
 use raft_over_mqtt::service::Departure;
 use serde_json::json;
 
 use super::init::paths::for_shell;
 use super::service_file::{ConfigFile, with_next};
 use crate::context::Context;
-use crate::exit::{Exit, Failure};
 use crate::output::{self, printable};
-use crate::settings::{ConnectionArgs, Reader, editing, places};
 
 /// How long the program may take to end before the command gives up waiting.
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -31,7 +31,7 @@ pub(super) async fn remove_here(
     drop(file);
     let machine = node.id.unwrap_or_else(places::host_name);
     let leave = async {
-        let layer = crate::settings::read(connection.layer(), Some(path.clone()), Reader::Client)?;
+        let layer = daemon::settings::read(connection.layer(), Some(path.clone()), Reader::Client)?;
         let kv = context.connect(&layer).await?.kv();
         let departure = tokio::time::timeout(PATIENCE, kv.leave_service(name, &machine)).await;
         let departure = departure.map_err(|_| {

@@ -3,6 +3,10 @@
 use std::path::Path;
 
 use clap::Args;
+use daemon::exit::{Exit, Failure};
+use daemon::service::args::account::variable;
+use daemon::service::args::keys::COMMAND;
+use daemon::settings::{Layer, Section, editing};
 use serde_json::json;
 
 use super::init::paths::for_shell;
@@ -12,11 +16,7 @@ use super::service_add::{
 };
 use super::service_file::{ConfigFile, with_next};
 use crate::context::Context;
-use crate::exit::{Exit, Failure};
 use crate::output::{self, printable};
-use crate::service::args::account::variable;
-use crate::service::args::keys::COMMAND;
-use crate::settings::{Layer, Section, editing};
 
 /// The key with the variables.
 const ENV: &str = "env";

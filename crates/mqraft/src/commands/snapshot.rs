@@ -4,15 +4,15 @@ use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
 
 use clap::{Args, Subcommand};
+use daemon::exit::{Exit, Failure};
+use daemon::settings::ConnectionArgs;
 use data_encoding::HEXLOWER;
 use raft_over_mqtt::admin::{NewCluster, Recovery, SavedSnapshot};
 use raft_over_mqtt::{Client, Error};
 use serde_json::{Value, json};
 
 use crate::context::Context;
-use crate::exit::{Exit, Failure};
 use crate::output::{self, Format};
-use crate::settings::ConnectionArgs;
 
 /// The message of `recover` without `--unsafe`.
 const REFUSED: &str = "\

@@ -3,14 +3,14 @@
 use std::collections::BTreeSet;
 
 use clap::Args;
+use daemon::exit::Failure;
+use daemon::settings::ConnectionArgs;
 use raft_over_mqtt::admin::{ClusterFacts, ClusterLevel, NodeFacts, Problem};
 use raft_over_mqtt::service::Services;
 use serde_json::{Value, json};
 
 use crate::context::Context;
-use crate::exit::Failure;
 use crate::output::{self, Format};
-use crate::settings::ConnectionArgs;
 use crate::status::service_table::{self, now_ms};
 use crate::status::statuses::{agreed, ask_all, facts};
 use crate::status::{direct, report};

@@ -3,14 +3,14 @@
 use std::io::{self, IsTerminal};
 
 use clap::Args;
+use daemon::exit::{Exit, Failure};
+use daemon::settings::ConnectionArgs;
 use raft_over_mqtt::admin::{NodeStatus, PairStatus};
 use serde_json::json;
 
 use super::question::ask;
 use crate::context::Context;
-use crate::exit::{Exit, Failure};
 use crate::output;
-use crate::settings::ConnectionArgs;
 use crate::status::statuses::ask_all;
 
 /// Lets one node of a pair continue alone when the tiebreaker cannot decide. It first explains what may be lost,

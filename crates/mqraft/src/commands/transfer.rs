@@ -1,12 +1,12 @@
 //! `mqraft transfer`.
 
 use clap::Args;
+use daemon::exit::Failure;
+use daemon::settings::ConnectionArgs;
 use serde_json::json;
 
 use crate::context::Context;
-use crate::exit::Failure;
 use crate::output;
-use crate::settings::ConnectionArgs;
 
 /// Transfers leadership to another voter; programs that run under the old leadership stop
 /// first.

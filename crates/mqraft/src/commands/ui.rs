@@ -6,17 +6,17 @@
 use std::io::ErrorKind;
 
 use clap::Args;
+use daemon::exit::Failure;
+use daemon::http::TIMEOUT;
+use daemon::settings::{Connection, HttpSettings, Reader, UiFlags};
+use host::interrupt::{Terminal, listen};
 use mqraft_http::{Source, Token};
 use raft_over_mqtt::config::Timeout;
 use raft_over_mqtt::generate_cluster_key;
 use tokio::signal::unix::SignalKind;
 
 use crate::context::Context;
-use crate::exit::Failure;
-use crate::http::TIMEOUT;
-use crate::interrupt::{Terminal, listen};
 use crate::output;
-use crate::settings::{Connection, HttpSettings, Reader, UiFlags};
 
 /// The default address of `mqraft ui`. If a node has that port, any free port is taken.
 const USUAL: &str = "127.0.0.1:7373";

@@ -9,10 +9,9 @@ mod entry;
 use clap::builder::styling::Styles;
 use clap::error::ErrorKind;
 use clap::{Arg, ArgAction, Command};
+use daemon::service::args::keys::KEYS;
 
 use entry::{Entry, GROUPS};
-
-use crate::service::args::keys::KEYS;
 
 /// The headings of flags that many commands have, in the order in which they follow a command's own.
 const SHARED: [&str; 4] = ["Node", "HTTP", "Connection", GENERAL];

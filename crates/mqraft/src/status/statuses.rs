@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
+use daemon::exit::Failure;
 use raft_over_mqtt::Client;
 use raft_over_mqtt::admin::{ClusterFacts, ClusterLevel, NodeStatus};
 use raft_over_mqtt::presence::AgreedMembers;
 use raft_over_mqtt::service::Services;
 
 use super::service_table::now_ms;
-use crate::exit::Failure;
 
 /// How long to wait for nodes that may not be there, once the others have answered.
 pub(crate) const STATUS_WAIT: Duration = Duration::from_millis(500);

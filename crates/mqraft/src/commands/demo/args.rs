@@ -1,9 +1,9 @@
 //! Arguments of `mqraft demo`.
 
 use clap::Args;
+use daemon::settings::Span;
 
 use crate::local::Timing;
-use crate::settings::Span;
 
 /// Runs a broker and three nodes on this machine, kills the leader, kills and cuts off the machine of a service, and
 /// shows how the others take over.

@@ -9,13 +9,13 @@ use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
+use daemon::exit::{Exit, Failure};
 use raft_over_mqtt::service::StoredFiles;
 use rustix::process::Pid;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::{Child, ChildStderr};
 use tokio::sync::mpsc;
 
-use crate::exit::{Exit, Failure};
 use crate::local::{self, Cluster, Node};
 
 const SERVICE: &str = "counter";

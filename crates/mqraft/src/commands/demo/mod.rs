@@ -13,9 +13,10 @@ mod view;
 
 use std::time::Duration;
 
+use daemon::exit::Failure;
+use host::interrupt::interrupted;
+
 use crate::context::Context;
-use crate::exit::Failure;
-use crate::interrupt::interrupted;
 pub(crate) use args::DemoArgs;
 use stage::Stage;
 

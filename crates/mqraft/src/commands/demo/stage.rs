@@ -16,6 +16,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use daemon::exit::{Exit, Failure};
 use raft_over_mqtt::broker::EmbeddedBroker;
 use raft_over_mqtt::kv::Kv;
 use raft_over_mqtt::presence::AgreedMembers;
@@ -29,7 +30,6 @@ use super::cable::Cable;
 use super::counter::Counter;
 use super::sensor::{self, Readings};
 use super::view::View;
-use crate::exit::{Exit, Failure};
 use crate::local::{Cluster, News, Node, kill_all};
 use crate::output::Format;
 

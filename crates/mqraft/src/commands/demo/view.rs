@@ -2,10 +2,10 @@
 
 use std::time::{Duration, Instant};
 
+use daemon::exit::Failure;
 use serde_json::{Value, json};
 
 use super::counter::{Count, Counter};
-use crate::exit::Failure;
 use crate::local::Node;
 use crate::output::{self, Format, Lines};
 use crate::screen::{Mode, Screen};

@@ -15,15 +15,15 @@ mod words;
 
 use std::time::Duration;
 
+use daemon::exit::{Exit, Failure};
+use daemon::settings::{Connection, Layer, Reader, Span, places};
+use host::interrupt::interrupted;
 use raft_over_mqtt::Mqtt;
 use raft_over_mqtt::doctor::{Doctor, Finding, Report, Severity};
 use serde_json::{Value, json};
 
 use crate::context::Context;
-use crate::exit::{Exit, Failure};
-use crate::interrupt::interrupted;
 use crate::output::{self, Format};
-use crate::settings::{Connection, Layer, Reader, Span, places};
 use args::BrokerKind;
 pub(crate) use args::DoctorArgs;
 use node::ELECTION_TIMEOUT;

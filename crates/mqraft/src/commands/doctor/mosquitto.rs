@@ -4,15 +4,15 @@ use std::fmt::Write as _;
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::{Path, PathBuf};
 
+use daemon::exit::{Exit, Failure};
+use daemon::settings::Layer;
 use raft_over_mqtt::doctor::{Access, Right};
 use serde_json::json;
 
 use super::args::DoctorArgs;
 use super::node::rights;
 use super::sections::{self, User};
-use crate::exit::{Exit, Failure};
 use crate::output::{self, Format};
-use crate::settings::Layer;
 
 const ACL: &str = "mqraft.acl";
 const CONFIGURATION: &str = "mosquitto.conf";

@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
+use daemon::exit::Failure;
+use daemon::settings::Layer;
 use raft_over_mqtt::doctor::Rights;
-
-use crate::exit::Failure;
-use crate::settings::Layer;
 
 /// A node's default election timeout.
 pub(super) const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);

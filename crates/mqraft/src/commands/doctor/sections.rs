@@ -1,11 +1,10 @@
 //! The rights on the broker that the sections `[service.NAME]` need beyond those of their node.
 
+use daemon::exit::Failure;
+use daemon::service::args::keys;
+use daemon::settings::Section;
 use raft_over_mqtt::__private::TopicWatch;
 use raft_over_mqtt::doctor::{Access, Right, Rights};
-
-use crate::exit::Failure;
-use crate::service::args::keys;
-use crate::settings::Section;
 
 /// The broker user of a section.
 pub(super) enum User<'a> {

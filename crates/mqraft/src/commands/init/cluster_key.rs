@@ -3,11 +3,12 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use daemon::exit::{Exit, Failure};
+use daemon::settings::places::CLUSTER_KEY;
+use daemon::settings::{Layer, read_key_file};
+
 use super::paths::cannot;
-use crate::exit::{Exit, Failure};
 use crate::secret_file;
-use crate::settings::places::CLUSTER_KEY;
-use crate::settings::{Layer, read_key_file};
 
 /// The cluster key, and where it comes from.
 pub(crate) enum Key {

@@ -2,14 +2,14 @@
 
 use std::path::{Path, PathBuf};
 
+use daemon::exit::Failure;
+use daemon::settings::Layer;
+use daemon::settings::places::CLUSTER_KEY;
 use serde_json::json;
 
 use super::cluster_key::Key;
 use super::offers;
 use super::paths::cannot;
-use crate::exit::Failure;
-use crate::settings::Layer;
-use crate::settings::places::CLUSTER_KEY;
 
 /// The configuration: the given settings with comments, and examples of common further ones.
 pub(super) fn text(layer: &Layer, config: &Path, key: &Key) -> Result<String, Failure> {

@@ -6,6 +6,10 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use daemon::exit::Failure;
+use daemon::service::config::Definition;
+use daemon::settings::places::{self, CONFIG};
+use daemon::settings::{Layer, NodeSettings};
 use raft_over_mqtt::__private::input;
 
 use super::cluster_key::Key;
@@ -13,11 +17,7 @@ use super::config_file;
 use super::paths::cannot;
 use super::section::SectionArgs;
 use super::service::{self, Copied};
-use crate::exit::Failure;
 use crate::secret_file;
-use crate::service::config::Definition;
-use crate::settings::places::{self, CONFIG};
-use crate::settings::{Layer, NodeSettings};
 
 /// Files that are about to be written.
 pub(crate) struct Files {

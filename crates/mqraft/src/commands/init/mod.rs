@@ -16,16 +16,16 @@ use std::io::{self, IsTerminal};
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use daemon::exit::{Exit, Failure};
+use daemon::settings::places::{self, CLUSTER_KEY, CONFIG};
+use daemon::settings::{InitFlags, Layer, unlisted};
 use raft_over_mqtt::__private::input;
 use raft_over_mqtt::Mqtt;
 use serde_json::json;
 
 use crate::commands::question::ask;
 use crate::context::Context;
-use crate::exit::{Exit, Failure};
 use crate::output::{self, Format};
-use crate::settings::places::{self, CLUSTER_KEY, CONFIG};
-use crate::settings::{InitFlags, Layer, unlisted};
 use cluster_key::Key;
 use files::{Files, has_secret_url, holds_secret};
 use paths::for_shell;

@@ -2,9 +2,10 @@
 
 use std::net::SocketAddr;
 
+use daemon::exit::Failure;
+use daemon::settings::{Layer, Span};
+
 use crate::commands::question::{ask, confirm};
-use crate::exit::Failure;
-use crate::settings::{Layer, Span};
 
 /// The values that are proposed.
 pub(crate) const ADDRESS: &str = "0.0.0.0:7374";

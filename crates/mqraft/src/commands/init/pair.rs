@@ -1,8 +1,9 @@
 //! The question of `mqraft init` for two machines: what decides when they no longer hear each other?
 
+use daemon::exit::Failure;
+use daemon::settings::Layer;
+
 use crate::commands::question::ask;
-use crate::exit::Failure;
-use crate::settings::Layer;
 
 const QUESTION: &str = "\
 With only two machines, what decides which goes on when the other fails?

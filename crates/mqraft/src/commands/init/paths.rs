@@ -3,9 +3,9 @@
 use std::io;
 use std::path::Path;
 
-pub(crate) use crate::escape::for_shell;
-use crate::exit::{Exit, Failure};
-use crate::settings::places::sudo_hint;
+use daemon::exit::{Exit, Failure};
+use daemon::settings::places::sudo_hint;
+pub(crate) use host::escape::for_shell;
 
 pub(crate) fn cannot(what: &str, path: &Path) -> impl Fn(io::Error) -> Failure {
     let message = format!("cannot {what} {}", path.display());

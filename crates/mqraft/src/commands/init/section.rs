@@ -3,12 +3,12 @@
 use std::path::Path;
 
 use clap::Args;
+use daemon::exit::Failure;
+use daemon::service::config::is_switch;
+use daemon::settings::editing::key;
 
 use super::config_file::quoted;
 use super::paths::{cannot, for_shell};
-use crate::exit::Failure;
-use crate::service::config::is_switch;
-use crate::settings::editing::key;
 
 const ABOUT: &str = "
 # A service runs on one of the machines that have its section. Its keys are the flags of `mqraft run`.

@@ -3,13 +3,13 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use daemon::exit::Failure;
+use daemon::settings::Layer;
+use daemon::settings::places::{CLUSTER_KEY, CONFIG};
 use raft_over_mqtt::__private::input;
 
 use super::paths::{cannot, for_shell};
-use crate::exit::Failure;
 use crate::secret_file;
-use crate::settings::Layer;
-use crate::settings::places::{CLUSTER_KEY, CONFIG};
 
 /// Directories that the unit hides from its program (`ProtectHome=`).
 const HOMES: [&str; 3] = ["/root", "/home", "/run/user"];

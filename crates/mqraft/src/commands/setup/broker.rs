@@ -3,12 +3,12 @@
 use std::iter::repeat;
 use std::time::Duration;
 
+use daemon::exit::{Exit, Failure};
+use daemon::settings::Layer;
 use raft_over_mqtt::doctor::{AsTiebreaker, Finding, Report, Severity};
 
 use super::transcript::Transcript;
 use crate::commands::doctor;
-use crate::exit::{Exit, Failure};
-use crate::settings::Layer;
 
 const SHARED_USER: &str = "the broker allows each user one session, and another node has this user: \
     give this machine its own with --username NAME --password-file FILE";

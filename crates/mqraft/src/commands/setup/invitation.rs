@@ -17,14 +17,14 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use daemon::exit::Failure;
+use daemon::settings::{Layer, read_key_file};
 use data_encoding::BASE32_NOPAD;
 use raft_over_mqtt::__private::input;
 use raft_over_mqtt::KeyFile;
 use serde::{Deserialize, Serialize};
 
 use crate::commands::init::{shared_brokers, shared_proxy};
-use crate::exit::Failure;
-use crate::settings::{Layer, read_key_file};
 
 const BEGIN: &str = "-----BEGIN MQRAFT INVITATION-----";
 const END: &str = "-----END MQRAFT INVITATION-----";

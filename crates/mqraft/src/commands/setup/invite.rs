@@ -1,13 +1,13 @@
 //! `mqraft invite`.
 
 use clap::Args;
+use daemon::exit::Failure;
+use daemon::settings::{self, Layer, Reader};
 use serde_json::json;
 
 use super::invitation::Invitation;
 use crate::context::Context;
-use crate::exit::Failure;
 use crate::output;
-use crate::settings::{self, Layer, Reader};
 
 /// Prints the invitation with which a further machine joins this cluster. It holds the cluster key, so keep it secret.
 #[derive(Args)]

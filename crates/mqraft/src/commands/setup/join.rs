@@ -4,6 +4,9 @@ use std::io::{self, IsTerminal};
 use std::path::Path;
 
 use clap::Args;
+use daemon::exit::{Exit, Failure};
+use daemon::settings::{self, Layer};
+use host::escape::for_shell;
 use raft_over_mqtt::doctor::Finding;
 use raft_over_mqtt::error::DisconnectReason::{ConnectTimeout, Unreachable};
 
@@ -16,9 +19,6 @@ use crate::commands::init;
 use crate::commands::init::section::SectionArgs;
 use crate::commands::init::service::Copied;
 use crate::context::Context;
-use crate::escape::for_shell;
-use crate::exit::{Exit, Failure};
-use crate::settings::{self, Layer};
 use crate::status::statuses::ask_all;
 
 const NO_NODE: &str = "no node of the cluster is running: this one will wait for them";

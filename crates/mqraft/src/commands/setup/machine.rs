@@ -5,6 +5,9 @@ use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use daemon::exit::{Exit, Failure};
+use daemon::settings::places::{self, CONFIG};
+use daemon::settings::{self, Layer, unlisted};
 use raft_over_mqtt::__private::short_line;
 use serde_json::{Value, json};
 
@@ -13,9 +16,6 @@ use crate::commands::init::files::{self, Files};
 use crate::commands::init::paths::{cannot, for_shell};
 use crate::commands::init::section::SectionArgs;
 use crate::commands::init::service;
-use crate::exit::{Exit, Failure};
-use crate::settings::places::{self, CONFIG};
-use crate::settings::{self, Layer, unlisted};
 
 /// Exists while systemd manages the machine.
 const SYSTEMD: &str = "/run/systemd/system";

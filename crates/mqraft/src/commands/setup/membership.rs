@@ -2,6 +2,9 @@
 
 use std::time::Duration;
 
+use daemon::exit::{Exit, Failure};
+use daemon::settings::{Connection, Layer, places};
+use host::escape::for_shell;
 use raft_over_mqtt::Client;
 use raft_over_mqtt::admin::{ClusterFacts, ClusterVerdict};
 use raft_over_mqtt::config::{REQUEST_TIMEOUT, Timeout};
@@ -9,9 +12,6 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use super::machine::{Machine, direct_address};
-use crate::escape::for_shell;
-use crate::exit::{Exit, Failure};
-use crate::settings::{Connection, Layer, places};
 use crate::status::report::survives_json;
 use crate::status::service_table::now_ms;
 use crate::status::statuses::{ask_all, facts};

@@ -19,13 +19,14 @@ mod transcript;
 use std::path::PathBuf;
 
 use clap::Args;
+use daemon::exit::{Exit, Failure};
+use daemon::settings::{self, InitFlags, Layer, places};
+use host::escape::for_shell;
 use raft_over_mqtt::doctor::Finding;
 
-use super::init::{self, section::SectionArgs};
+use super::init;
+use super::init::section::SectionArgs;
 use crate::context::Context;
-use crate::escape::for_shell;
-use crate::exit::{Exit, Failure};
-use crate::settings::{self, InitFlags, Layer, places};
 use broker::Examined;
 use invitation::{Invitation, Login};
 pub(crate) use invite::Invite;

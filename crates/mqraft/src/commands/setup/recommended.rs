@@ -3,12 +3,12 @@
 use std::io::{self, IsTerminal};
 use std::time::Duration;
 
+use daemon::exit::Failure;
+use daemon::settings::{Layer, Span};
 use raft_over_mqtt::config::Failover;
 
 use crate::commands::init::offers;
 use crate::commands::question::confirm;
-use crate::exit::Failure;
-use crate::settings::{Layer, Span};
 
 /// The failover times to choose from, in seconds. The first is for a fast link: docs/bench.md, "A busy machine".
 const FAILOVER_TIMES: [u64; 12] = [3, 5, 10, 15, 20, 30, 45, 60, 90, 120, 300, 900];

@@ -1,8 +1,8 @@
 //! The output of `setup` and `join`: a line for each step as it happens, or one JSON document at the end.
 
+use daemon::exit::Failure;
 use serde_json::{Value, json};
 
-use crate::exit::Failure;
 use crate::output::{self, Format};
 use crate::status::report::fitted;
 

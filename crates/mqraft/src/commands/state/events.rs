@@ -3,15 +3,15 @@
 use std::time::Duration;
 
 use clap::Args;
+use daemon::exit::Failure;
+use daemon::settings::ConnectionArgs;
 use raft_over_mqtt::__private::reserved::NODES;
 use raft_over_mqtt::kv::{KeyEvent, KeyRange};
 use serde_json::{Value, json};
 
 use crate::commands::service_history::print_event;
 use crate::context::Context;
-use crate::exit::Failure;
 use crate::output::{self, Format};
-use crate::settings::ConnectionArgs;
 
 /// How often to ask which node leads, in case a change is not announced.
 const POLL: Duration = Duration::from_millis(500);

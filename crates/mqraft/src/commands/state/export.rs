@@ -3,15 +3,16 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use daemon::exit::{Exit, Failure};
+use daemon::pasted;
+use daemon::settings::ConnectionArgs;
 use raft_over_mqtt::Error;
 use raft_over_mqtt::kv::{Imported, KeyLine, KeyRange};
 use serde_json::json;
 
 use super::source::{self, check_key};
 use crate::context::Context;
-use crate::exit::{Exit, Failure};
-use crate::settings::ConnectionArgs;
-use crate::{output, pasted};
+use crate::output;
 
 /// The longest file: a full state, if JSON escapes each of its bytes.
 const MAX_FILE: usize = 384 << 20;

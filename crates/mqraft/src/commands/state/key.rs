@@ -4,6 +4,8 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use daemon::exit::{Exit, Failure};
+use daemon::settings::{ConnectionArgs, Span};
 use raft_over_mqtt::kv::{
     Action, ActionResult, KeyRange, Kv, LeaseId, MAX_VALUE, RangeReading, RangeRequest, Reading,
     Transaction, Write, Written,
@@ -15,9 +17,7 @@ use super::export::{Export, Import};
 use super::show;
 use super::source::{check_key, read_bytes};
 use crate::context::Context;
-use crate::exit::{Exit, Failure};
 use crate::output::{self, Format};
-use crate::settings::{ConnectionArgs, Span};
 
 /// How many keys one transaction of `delete --all` removes.
 const DELETED_AT_ONCE: u32 = 1_000;

@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use clap::Subcommand;
+use daemon::exit::{Exit, Failure};
+use daemon::settings::{ConnectionArgs, Span};
 use raft_over_mqtt::kv::{Granted, Kv, LEASE_TTL_MS, LeaseId};
 use raft_over_mqtt::{Error, LOCK_HOLDERS};
 use serde_json::json;
 
 use crate::context::Context;
-use crate::exit::{Exit, Failure};
 use crate::output::{self, Format};
-use crate::settings::{ConnectionArgs, Span};
 
 /// Manages leases; keys attached to a lease are deleted when it expires.
 #[derive(Subcommand)]

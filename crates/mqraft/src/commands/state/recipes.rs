@@ -3,15 +3,15 @@
 use std::time::Duration;
 
 use clap::Args;
+use daemon::exit::{Exit, Failure};
+use daemon::settings::{ConnectionArgs, Reader, Span};
+use host::interrupt::interrupted;
 use raft_over_mqtt::coordination::Session;
 use raft_over_mqtt::kv::Kv;
 use serde_json::{Map, json};
 
 use crate::context::Context;
-use crate::exit::{Exit, Failure};
-use crate::interrupt::interrupted;
 use crate::output;
-use crate::settings::{ConnectionArgs, Reader, Span};
 
 /// The default of `--ttl` on a fast link.
 const TTL: Duration = Duration::from_secs(10);

@@ -4,10 +4,9 @@ use std::fs::File;
 use std::io::{self, Read};
 use std::path::Path;
 
+use daemon::exit::Failure;
 use raft_over_mqtt::__private::input;
 use raft_over_mqtt::kv::KeyRange;
-
-use crate::exit::Failure;
 
 /// Refuses a key or a prefix that is too long, before any connection.
 pub(super) fn check_key(key: &str) -> Result<(), Failure> {

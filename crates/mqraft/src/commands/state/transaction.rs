@@ -3,6 +3,9 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use daemon::exit::Failure;
+use daemon::pasted;
+use daemon::settings::ConnectionArgs;
 use raft_over_mqtt::__private::{TransactionDocument, input};
 use raft_over_mqtt::kv::{ActionResult, Transaction};
 use serde_json::{Value, json};
@@ -10,9 +13,7 @@ use serde_json::{Value, json};
 use super::show;
 use super::source::read_text;
 use crate::context::Context;
-use crate::exit::Failure;
-use crate::settings::ConnectionArgs;
-use crate::{output, pasted};
+use crate::output;
 
 /// Reads a document's file, or stdin for `-`.
 fn read(path: &Path) -> Result<Transaction, Failure> {

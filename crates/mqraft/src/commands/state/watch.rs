@@ -4,6 +4,8 @@ use std::ffi::OsString;
 use std::process::Stdio;
 
 use clap::Args;
+use daemon::exit::{Exit, Failure};
+use daemon::settings::{self, ConnectionArgs};
 use raft_over_mqtt::kv::{KeyEvent, KeyRange};
 use raft_over_mqtt::{Bytes, Error};
 use tokio::io::AsyncWriteExt;
@@ -11,9 +13,7 @@ use tokio::io::AsyncWriteExt;
 use super::show;
 use super::source::check_key;
 use crate::context::Context;
-use crate::exit::{Exit, Failure};
 use crate::output::{self, Format};
-use crate::settings::{self, ConnectionArgs};
 
 /// Prints every change of keys, in order and without gaps, or runs a command for each change.
 #[derive(Args)]

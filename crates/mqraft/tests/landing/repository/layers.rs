@@ -6,9 +6,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Our own crates by directory, and which of ours each may depend on in production.
-const LAYERS: [(&str, &str, &[&str]); 14] = [
+const LAYERS: [(&str, &str, &[&str]); 17] = [
     ("raft", "raft", &[]),
-    ("replica", "replica", &["raft"]),
+    ("protocol", "protocol", &["raft"]),
+    ("replica", "replica", &["protocol", "raft"]),
     ("service", "service", &["raft", "replica"]),
     (
         "integrations",
@@ -29,11 +30,17 @@ const LAYERS: [(&str, &str, &[&str]); 14] = [
             "store",
         ],
     ),
+    ("host", "host", &["raft-over-mqtt", "service"]),
+    (
+        "daemon",
+        "daemon",
+        &["host", "mqraft-http", "raft-over-mqtt", "service"],
+    ),
     ("http", "mqraft-http", &["raft-over-mqtt"]),
     (
         "mqraft",
         "mqraft",
-        &["mqraft-http", "raft-over-mqtt", "service"],
+        &["daemon", "host", "mqraft-http", "raft-over-mqtt", "service"],
     ),
     ("bindings", "bindings", &["mqtt", "raft-over-mqtt"]),
     (
@@ -51,10 +58,10 @@ const LAYERS: [(&str, &str, &[&str]); 14] = [
 ];
 
 /// All that the pure crates may import from elsewhere: data and arithmetic.
-const PURE: [(&str, &[&str]); 4] = [
+const PURE: [(&str, &[&str]); 5] = [
     ("raft", &["bytes", "crc32fast", "minicbor"]),
     (
-        "replica",
+        "protocol",
         &[
             "bytes",
             "crc32fast",
@@ -63,6 +70,16 @@ const PURE: [(&str, &[&str]); 4] = [
             "memmap2",
             "minicbor",
             "ring",
+            "serde",
+            "serde_json",
+            "thiserror",
+        ],
+    ),
+    (
+        "replica",
+        &[
+            "bytes",
+            "crc32fast",
             "serde",
             "serde_json",
             "thiserror",

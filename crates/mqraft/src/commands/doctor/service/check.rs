@@ -393,11 +393,12 @@ fn number(value: f64) -> String {
 
 #[cfg(test)]
 mod tests {
+    use daemon::settings::{Layer, Span};
+
     use super::super::limits::{
         AWS_IOT, AZURE_EVENT_GRID, EMQX_DEDICATED, EMQX_SERVERLESS, HIVEMQ_CLOUD,
     };
     use super::*;
-    use crate::settings::{Layer, Span};
 
     const ALL: [&Service; 5] = [
         &AWS_IOT,

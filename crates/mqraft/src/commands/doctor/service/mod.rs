@@ -10,15 +10,14 @@ mod needs;
 
 use std::fmt::Write as _;
 
+use daemon::exit::Failure;
+use daemon::settings::Layer;
 use raft_over_mqtt::doctor::Severity;
 use serde_json::{Value, json};
 
 use super::args::ServiceName;
 use super::verdict::{Source, Verdict, severity};
-use crate::exit::Failure;
 use crate::output::{self, Format};
-use crate::settings::Layer;
-
 use check::check;
 use limits::{READ, Service};
 use needs::Needs;

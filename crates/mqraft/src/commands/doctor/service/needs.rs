@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use daemon::exit::Failure;
+use daemon::settings::Layer;
 use raft_over_mqtt::doctor::{Right, Timeouts};
 
 use super::super::node::{ELECTION_TIMEOUT, rights};
-use crate::exit::Failure;
-use crate::settings::Layer;
 
 /// The number of nodes if neither `--voters` nor `--expect` gives it.
 const USUAL_NODES: usize = 3;
