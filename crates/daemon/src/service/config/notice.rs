@@ -22,7 +22,7 @@ use crate::service::env_file::{Contents, EnvFile};
 /// A process that has not read its earlier notices for so long hangs.
 const SEND_LIMIT: Duration = Duration::from_secs(2);
 
-/// A message between a node and the process of one of its services.
+/// A message from the parent to a service's process.
 #[derive(Serialize, Deserialize)]
 pub enum Notice {
     /// The section now has these arguments, which differ only in keys that need no restart.
