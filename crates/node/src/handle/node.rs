@@ -288,7 +288,7 @@ impl RaftNode {
     /// ```no_run
     /// # async fn example(node: raft_over_mqtt::RaftNode, unix_ms: u64) -> raft_over_mqtt::Result<()> {
     /// let mut facts = node.cluster_facts().await?;
-    /// facts.services = node.kv().services().await.ok().map(|all| all.list());
+    /// facts.services = node.kv().services().await.ok();
     /// println!("{}", facts.verdict(unix_ms));
     /// # Ok(())
     /// # }
