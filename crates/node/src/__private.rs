@@ -21,3 +21,10 @@ pub use mqtt::input;
 pub use replica::{Excess, Queue, Survey, reserved, utc};
 pub use store::leave_to_owner;
 pub use tokio::sync::watch;
+
+/// Tells a node that it will be shut down once the machine's services have stopped. It no longer fences or outvotes
+/// its peer, which would leave both machines down.
+pub fn announce_shutdown(node: &crate::RaftNode) {
+    node.shared().work().history.on_stopping();
+    node.wake();
+}

@@ -462,6 +462,9 @@ impl Runner {
         if text != self.systemd_status {
             if self.machine.state().is_ending() {
                 systemd::stopping();
+                if let Cluster::Node(node) = self.contact.cluster() {
+                    raft_over_mqtt::__private::announce_shutdown(&node);
+                }
                 systemd::extend_stop(self.settings.stopping_time().unwrap_or_default());
             }
             systemd::status(&text);

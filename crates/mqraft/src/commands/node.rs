@@ -67,6 +67,7 @@ impl NodeArgs {
         // The services first: the cluster may need this node to release their claims.
         if let Some(services) = services {
             systemd::stopping();
+            raft_over_mqtt::__private::announce_shutdown(&running.node);
             services.stop().await;
         }
         match ended {

@@ -494,7 +494,7 @@ impl RaftNode {
     }
 
     /// Makes the driver take a step. If its queue is full, it is about to take one anyway.
-    pub(super) fn wake(&self) {
+    pub(crate) fn wake(&self) {
         let _ = self.commands.try_send(Command::Wake(None));
     }
 

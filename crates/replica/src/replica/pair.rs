@@ -16,6 +16,7 @@ use crate::formation::evidence::Evidence;
 use crate::pair::flag::Flag;
 use crate::pair::tiebreak::{self, Owner};
 use crate::pair::{Action, Loss, Pair, PairEvent, Situation};
+use crate::presence::Interest;
 use crate::replica::{Effect, Event, Phase, Replica, TransferReason};
 use crate::stored_hint::StoredHint;
 use crate::trouble::Trouble;
@@ -31,7 +32,7 @@ macro_rules! pair_situation {
             other_key: &$node.site.other_key,
             reaches_broker: $node.reaches_broker(),
             is_cut_off: $node.live.is_empty(),
-            is_leaving: $node.leaving.is_some(),
+            is_leaving: $node.leaving.is_some() || $node.interest() == Interest::Stopping,
             is_transferring: !$node.transfers.is_idle(),
             has_hung_disk: $node.disk.trouble().is_some(),
             disk_wait: $node.disk.wait($node.now),

@@ -177,6 +177,22 @@ fn a_node_that_is_stopped_passes_its_vote_on_and_is_not_fenced() {
     }
 }
 
+#[test]
+fn a_machine_that_is_stopping_its_services_does_not_fence() {
+    for stopping in ["a", "b"] {
+        let mut plant = pair(Tiebreaker::Fence, false);
+        plant.stop_program(stopping);
+        plant.world.step(
+            &name(stopping),
+            vec![Input::SetInterest(crate::Interest::Stopping)],
+        );
+        plant.stop_program(other(stopping));
+        plant.world.kill(other(stopping));
+        plant.run(30 * SECOND);
+        assert_eq!(fences(&plant, stopping), 0);
+    }
+}
+
 /// The stall outlasts the transfer, so the node that stops is elected again and has to start over.
 #[test]
 fn a_leader_that_stops_while_its_peer_stalls_is_not_fenced() {
