@@ -100,8 +100,16 @@ impl MemberCommand {
             }
             MemberCommand::Remove { node, connection } => {
                 let client = connect(connection).await?;
-                let node = full_name(expect_member(&client.members().await?, &node)?);
+                let member = expect_member(&client.members().await?, &node)?.clone();
+                let node = full_name(&member);
                 let members = change(&client, vec![MemberOperation::Remove(node.clone())]).await?;
+                if member.heard && context.format == output::Format::Text {
+                    daemon::log::raw_line(&format!(
+                        "warning: {} was running, and may join again if it is restarted. To stop it for good under systemd, run `systemctl disable --now mqraft{}` there",
+                        member.name,
+                        if member.witness { "-witness" } else { "" }
+                    ));
+                }
                 retire(&client, &node, &members).await?;
                 members
             }

@@ -11,7 +11,9 @@ impl ClusterLog {
         if let Some(message) = advice(voters, learners).filter(|_| !self.has_tiebreaker) {
             let flags = &self.connection;
             let message = match self.gives_votes {
-                true => format!("{message}: mqraft witness --auto {flags}"),
+                true => format!(
+                    "{message}: after `mqraft setup`, with `mqraft join --witness`, and otherwise with the cluster key and: mqraft witness --auto {flags}"
+                ),
                 false => format!(
                     "{message}, and give it a vote: mqraft witness --id w {flags}, then mqraft member add --witness w {flags}"
                 ),
@@ -29,7 +31,7 @@ fn advice(voters: &[String], learners: usize) -> Option<String> {
         _ => return None,
     };
     Some(format!(
-        "if {fails} fails, writes stop; start a third node, or a witness on another machine, such as the broker's"
+        "if {fails} fails, writes stop; start a third node, or a witness on a third machine"
     ))
 }
 

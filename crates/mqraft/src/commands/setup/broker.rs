@@ -13,6 +13,45 @@ use crate::commands::doctor;
 const SHARED_USER: &str = "the broker allows each user one session, and another node has this user: \
     give this machine its own with --username NAME --password-file FILE";
 
+const BRIDGED: &str = "the broker is bridged (if no bridge carries the cluster's topics, it can be one: \
+    use --tiebreaker broker, or set `tiebreaker = \"broker\"` in the configuration and restart the node)";
+
+/// The variables that may name the shell's proxy.
+const PROXY_VARIABLES: [&str; 6] = [
+    "https_proxy",
+    "HTTPS_PROXY",
+    "all_proxy",
+    "ALL_PROXY",
+    "http_proxy",
+    "HTTP_PROXY",
+];
+
+/// Returns the proxy that a unit needs in its configuration, since it lacks the shell's variables.
+pub(super) async fn proxy_for_unit(layer: &Layer) -> Option<String> {
+    let connects = async |proxy: &str| {
+        let client = super::membership::connect(&Layer {
+            proxy: Some(proxy.to_owned()),
+            ..layer.clone()
+        })
+        .await;
+        let Ok(client) = client else { return false };
+        client.close().await;
+        true
+    };
+    let proxies: Vec<String> = PROXY_VARIABLES
+        .iter()
+        .filter_map(|it| std::env::var(it).ok())
+        .collect();
+    if layer.proxy.is_none() && !proxies.is_empty() && !connects("none").await {
+        for proxy in proxies {
+            if connects(&proxy).await {
+                return Some(proxy);
+            }
+        }
+    }
+    layer.proxy.clone()
+}
+
 /// The findings about all brokers. There are none if the settings have only `direct://` addresses.
 pub(super) struct Examined(Vec<Report>);
 
@@ -71,6 +110,26 @@ impl Examined {
         }
     }
 
+    /// The warnings that count once the broker is to be the tiebreaker.
+    pub(super) fn warn_of_tiebreaker(
+        &self,
+        layer: &Layer,
+        transcript: &mut Transcript,
+    ) -> Result<(), Failure> {
+        for (report, finding) in self.0.iter().flat_map(|it| repeat(it).zip(&it.findings)) {
+            if matches!(
+                (finding, finding.severity()),
+                (Finding::Tiebreaker(_), Severity::Warning)
+            ) {
+                transcript.say(format!(
+                    "warning: {}",
+                    doctor::in_words(layer, report, finding)
+                ))?;
+            }
+        }
+        Ok(())
+    }
+
     /// Why the broker cannot be a tiebreaker, if the examination shows that.
     pub(super) fn why_no_tiebreaker(&self) -> Option<&'static str> {
         match self.0.len() {
@@ -80,7 +139,7 @@ impl Examined {
         }
         self.findings().find_map(|finding| match finding {
             Finding::Tiebreaker(AsTiebreaker::Local) => Some("the broker runs on this machine"),
-            Finding::Tiebreaker(AsTiebreaker::Bridged(_)) => Some("the broker is bridged"),
+            Finding::Tiebreaker(AsTiebreaker::Bridged(_)) => Some(BRIDGED),
             Finding::Tiebreaker(AsTiebreaker::Clustered(_)) => Some("the broker is a cluster"),
             Finding::Tiebreaker(
                 AsTiebreaker::Flags { work: false, .. }

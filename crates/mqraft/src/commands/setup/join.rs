@@ -10,7 +10,7 @@ use host::escape::for_shell;
 use raft_over_mqtt::doctor::Finding;
 use raft_over_mqtt::error::DisconnectReason::{ConnectTimeout, Unreachable};
 
-use super::broker::Examined;
+use super::broker::{self, Examined};
 use super::invitation::{Invitation, Login, Tiebreaker};
 use super::machine::Machine;
 use super::transcript::Transcript;
@@ -50,7 +50,7 @@ impl Join {
         let (layer, has_one_session) = match existing {
             Some(layer) => {
                 must_be_member(&machine, &layer, &invitation)?;
-                machine.report_kept(&mut transcript)?;
+                machine.keep(&layer, &mut transcript)?;
                 let has_one_session = layer.one_session == Some(true);
                 (layer, has_one_session)
             }
@@ -157,6 +157,9 @@ async fn configure(
         transcript.say(format!(
             "warning: this machine's link is too slow for a failover within {time}: set `failover = \"{needed}\"` on all machines"
         ))?;
+    }
+    if machine.starts(&layer) {
+        layer.proxy = broker::proxy_for_unit(&trial).await;
     }
     machine.write(&files, &layer, section, transcript)?;
     Ok(examined)

@@ -91,25 +91,9 @@ impl Machine {
                 "this machine is set up already, without that service: add it with `mqraft service add`",
             ));
         }
-        let new = flags.clone().over(old.clone());
-        let tiebreaker = |layer: &Layer| (layer.is_broker_tiebreaker(), layer.fence.clone());
-        let changes = [
-            ("broker", new.broker != old.broker),
-            ("cluster", new.cluster() != old.cluster()),
-            ("prefix", new.prefix() != old.prefix()),
-            ("id", new.id != old.id),
-            ("username", new.username != old.username),
-            ("failover", new.failover != old.failover),
-            ("direct", new.direct != old.direct),
-            ("tiebreaker", tiebreaker(&new) != tiebreaker(&old)),
-            (
-                "take-over-after",
-                new.take_over_after != old.take_over_after,
-            ),
-        ];
-        match changes.iter().find(|(_, differs)| *differs) {
+        match first_change(flags, &old)? {
             None => Ok(Some(old)),
-            Some((name, _)) => Err(Failure::new(
+            Some(name) => Err(Failure::new(
                 Exit::Disk,
                 format!(
                     "this machine is set up already, with another `{name}`: change it in {}, and restart the node",
@@ -119,7 +103,17 @@ impl Machine {
         }
     }
 
-    pub(super) fn report_kept(&self, transcript: &mut Transcript) -> Result<(), Failure> {
+    /// Keeps the configuration, and lets the unit read its files, which may be older than the package.
+    pub(super) fn keep(&self, layer: &Layer, transcript: &mut Transcript) -> Result<(), Failure> {
+        let named = named_files(layer)
+            .into_iter()
+            .filter_map(|(_, file)| file.as_ref());
+        for file in named
+            .chain([&self.config])
+            .filter(|it| self.has_unit && it.starts_with(&self.dir) && it.exists())
+        {
+            crate::secret_file::give_to_owner(file).map_err(cannot("give away", file))?;
+        }
         let config = self.config.display();
         transcript.say(format!(
             "kept {config} as it is: this machine is set up already"
@@ -255,6 +249,57 @@ impl Machine {
     }
 }
 
+fn named_files(layer: &Layer) -> [(&'static str, &Option<PathBuf>); 5] {
+    [
+        ("password-file", &layer.password_file),
+        ("ca", &layer.ca),
+        ("cert", &layer.cert),
+        ("key", &layer.key),
+        ("cluster-key-file", &layer.cluster_key_file),
+    ]
+}
+
+/// The first setting that these flags would change. Files are compared by content, since the node may have copies.
+fn first_change(flags: &Layer, old: &Layer) -> Result<Option<&'static str>, Failure> {
+    for ((name, given), (_, kept)) in named_files(flags).into_iter().zip(named_files(old)) {
+        let Some(given) = given else { continue };
+        let content = std::fs::read(given).map_err(cannot("read", given))?;
+        let kept = kept.as_ref().and_then(|it| std::fs::read(it).ok());
+        if kept.is_none_or(|it| it.trim_ascii_end() != content.trim_ascii_end()) {
+            return Ok(Some(name));
+        }
+    }
+    let new = flags.clone().over(old.clone());
+    let tiebreaker = |layer: &Layer| (layer.is_broker_tiebreaker(), layer.fence.clone());
+    let changes = [
+        ("broker", new.broker != old.broker),
+        ("cluster", new.cluster() != old.cluster()),
+        ("prefix", new.prefix() != old.prefix()),
+        ("id", new.id != old.id),
+        ("username", new.username != old.username),
+        ("proxy", new.proxy != old.proxy),
+        ("mqtt-version", new.mqtt_version != old.mqtt_version),
+        ("alpn", new.alpn != old.alpn),
+        ("client-id", new.client_id != old.client_id),
+        ("data-dir", data_dir(&new) != data_dir(old)),
+        ("voters", new.voters != old.voters),
+        ("expect", new.expect != old.expect),
+        ("insecure", new.insecure != old.insecure),
+        ("trust-broker", new.trust_broker != old.trust_broker),
+        ("metric", new.metric != old.metric),
+        ("failover", new.failover != old.failover),
+        ("direct", new.direct != old.direct),
+        ("tiebreaker", tiebreaker(&new) != tiebreaker(old)),
+        (
+            "take-over-after",
+            new.take_over_after != old.take_over_after,
+        ),
+    ];
+    Ok(changes
+        .into_iter()
+        .find_map(|(name, differs)| differs.then_some(name)))
+}
+
 fn data_dir(layer: &Layer) -> PathBuf {
     let dir = layer
         .data_dir
@@ -307,4 +352,28 @@ fn meanings(layer: &Layer) -> impl Iterator<Item = String> {
         }),
     ];
     lines.into_iter().flatten()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_repeated_run_accepts_a_copy_of_the_password_and_refuses_a_new_one() {
+        let dir = testkit::temp_dir();
+        let layer = |name: &str, password: &str| {
+            let file = dir.path().join(name);
+            std::fs::write(&file, password).unwrap();
+            Layer {
+                password_file: Some(file),
+                ..Layer::default()
+            }
+        };
+        let old = layer("kept", "first");
+        assert_eq!(first_change(&layer("same", "first\n"), &old).unwrap(), None);
+        assert_eq!(
+            first_change(&layer("new", "second"), &old).unwrap(),
+            Some("password-file")
+        );
+    }
 }

@@ -90,7 +90,9 @@ async fn watch(client: &Client, layer: &Layer, is_witness: bool) -> Result<Joine
             facts,
             verdict,
         };
-        if since.is_some_and(|since| joined.is_complete() || since.elapsed() >= SETTLING) {
+        if since.is_some_and(|since| {
+            joined.facts.nodes.len() == 1 || joined.is_complete() || since.elapsed() >= SETTLING
+        }) {
             return Ok(joined);
         }
     }

@@ -76,12 +76,26 @@ impl Setup {
         let flags = flags.tidied();
         let machine = Machine::find(dir, false)?;
         let mut transcript = Transcript::new(context.format);
-        let layer = match machine.existing(&flags, &section)? {
-            Some(layer) => machine.report_kept(&mut transcript).map(|()| layer)?,
-            None => configure(&machine, flags, &section, yes, &mut transcript).await?,
+        let (layer, has_one_session) = match machine.existing(&flags, &section)? {
+            Some(layer) => {
+                machine.keep(&layer, &mut transcript)?;
+                let has_one_session = layer.one_session == Some(true);
+                (layer, has_one_session)
+            }
+            None => {
+                let examined = configure(&machine, flags, &section, yes, &mut transcript).await?;
+                (
+                    settings::read_file(&machine.config)?,
+                    examined.has(|it| matches!(it, Finding::OneSession)),
+                )
+            }
         };
         let invitation = Invitation::of(&layer)?;
         machine.start(&layer, &mut transcript)?;
+        // On such a broker, a client would disconnect the node.
+        if machine.starts(&layer) && !has_one_session {
+            membership::await_vote(&machine, &layer).await?;
+        }
         if cfg!(feature = "http") {
             transcript.print(&dashboard(&machine, &layer))?;
         }
@@ -93,14 +107,14 @@ impl Setup {
     }
 }
 
-/// Chooses the settings, writes them, and returns them as the node will read them.
+/// Examines the broker, chooses the settings, and writes them.
 async fn configure(
     machine: &Machine,
     flags: Layer,
     section: &SectionArgs,
     yes: bool,
     transcript: &mut Transcript,
-) -> Result<Layer, Failure> {
+) -> Result<Examined, Failure> {
     if flags.broker.is_none() {
         return Err(Failure::usage(
             "a broker is required, as in `mqraft setup mqtt://broker.example`",
@@ -129,6 +143,9 @@ async fn configure(
         .failover
         .get_or_insert(recommended::failover(examined.election_timeout()));
     if !layer.is_broker_tiebreaker() && layer.fence.is_none() {
+        if is_undecided && examined.why_no_tiebreaker().is_none() {
+            examined.warn_of_tiebreaker(&trial, transcript)?;
+        }
         let why_not = match examined.why_no_tiebreaker() {
             _ if !is_undecided => Some("you have turned it off"),
             None if yes || recommended::ask_for_tiebreaker(&layer)? => None,
@@ -143,8 +160,11 @@ async fn configure(
         }
     }
     recommended::complete(&mut layer);
+    if machine.starts(&layer) {
+        layer.proxy = broker::proxy_for_unit(&trial).await;
+    }
     machine.write(&files, &layer, section, transcript)?;
-    settings::read_file(&machine.config)
+    Ok(examined)
 }
 
 /// Fails if the broker shows a cluster of this name with another key, as when `setup` is run on each machine, or
