@@ -41,7 +41,7 @@ impl Raft {
                     let refusal = ChangeRefusal::Deposed;
                     self.emit(Effect::ChangeRefused { id, refusal });
                 }
-                self.append_as_leader(vec![self.sole_voter()]);
+                self.append_as_leader(vec![self.sole_voter(self.configuration().clone())]);
             }
             _ => self.stand_alone(self.term()),
         }
@@ -84,17 +84,33 @@ impl Raft {
         }
     }
 
-    /// The vote and the configuration go to the disk together, and then the vote is a majority.
+    pub(crate) fn on_take_over_as(&mut self, floor: Term, name: String) {
+        if self.configuration().is_member(self.me) {
+            return self.on_take_over(floor);
+        }
+        let mut members = self.configuration().clone();
+        members.learners.insert(self.me, name);
+        self.stand_alone_among(members, floor.max(self.term()));
+    }
+
     fn stand_alone(&mut self, after: Term) {
+        self.stand_alone_among(self.configuration().clone(), after);
+    }
+
+    /// The vote and the configuration go to the disk together, and then the vote is a majority.
+    fn stand_alone_among(&mut self, members: Configuration, after: Term) {
         self.become_follower_in(after);
         self.campaign(false, None);
         let index = self.log.last().index + 1;
-        self.append_entries(vec![Entry::new(index, self.term(), self.sole_voter())]);
+        self.append_entries(vec![Entry::new(
+            index,
+            self.term(),
+            self.sole_voter(members),
+        )]);
     }
 
     /// The configuration in which this node votes, and all other members are learners.
-    fn sole_voter(&self) -> Payload {
-        let mut next: Configuration = self.configuration().clone();
+    fn sole_voter(&self, mut next: Configuration) -> Payload {
         next.learners.append(&mut next.voters);
         next.learners.append(&mut next.outgoing);
         next.voters.extend(next.learners.remove_entry(&self.me));
@@ -172,7 +188,7 @@ mod tests {
         meta.lease_source = Some(crate::LeaseSource::Operator);
         raft.log.install(&meta);
         assert!(
-            matches!(raft.sole_voter(), Payload::Configuration(_, source) if source == meta.lease_source)
+            matches!(raft.sole_voter(raft.configuration().clone()), Payload::Configuration(_, source) if source == meta.lease_source)
         );
     }
 }

@@ -89,6 +89,8 @@ pub enum Input {
     GoAlone(NodeKey),
     /// An operator lets this node go on as the only voter, in a term above this one. Committed entries may be lost.
     TakeOver(Term),
+    /// The same for a node that may only observe the log. It becomes a member under this name.
+    TakeOverAs(Term, String),
 }
 
 /// What is to be done, as the core asks for it.

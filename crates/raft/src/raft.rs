@@ -370,6 +370,7 @@ impl Raft {
             Input::SkipTerms(floor) => self.on_skip_terms(floor),
             Input::GoAlone(without) => self.on_go_alone(without),
             Input::TakeOver(floor) => self.on_take_over(floor),
+            Input::TakeOverAs(floor, name) => self.on_take_over_as(floor, name),
         }
         self.tick();
         self.flush_pending();

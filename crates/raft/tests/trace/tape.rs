@@ -58,6 +58,7 @@ impl<'a> From<&'a Input> for Incident<'a> {
             | Input::SkipTerms(_)
             | Input::GoAlone(_)
             | Input::TakeOver(_)
+            | Input::TakeOverAs(..)
             | Input::FetchSnapshot => {
                 panic!("the recorded runs have neither changes nor transfers: {input:?}")
             }

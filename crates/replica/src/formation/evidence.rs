@@ -100,6 +100,10 @@ impl Evidence {
         self.on_disk = None;
     }
 
+    pub(crate) fn retain_peers(&mut self, is_kept: impl FnMut(&Name) -> bool) {
+        self.peers_with_keys.retain(is_kept);
+    }
+
     pub(crate) fn peers_with_keys(&self) -> impl Iterator<Item = &Name> {
         self.peers_with_keys.iter()
     }

@@ -374,7 +374,12 @@ impl Replica {
         let floor = self.with_split_brain(|split, node, _| split.on_take_over(node));
         self.with_pair(|pair, node, _| pair.on_take_over(node, floor));
         let terms = self.split_brain.take_over_term(&self.situation());
-        self.go_alone(raft::Input::TakeOver(terms), event);
+        // The last node of `elect` that has the keys need not be a member.
+        let input = match self.log_end_as_survivor().is_some() && self.reaches_broker() {
+            true => raft::Input::TakeOverAs(terms, self.endpoint.name.to_string()),
+            false => raft::Input::TakeOver(terms),
+        };
+        self.go_alone(input, event);
     }
 
     /// Has consensus drop the other votes, and reports `event` if it did.

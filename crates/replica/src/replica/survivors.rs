@@ -39,7 +39,6 @@ impl Replica {
         let could = self.split_brain.refounds()
             && !self.is_led()
             && !self.witness
-            && raft.configuration().is_member(raft.me())
             && !self.situation().is_free_of_keys();
         could.then(|| raft.last())
     }

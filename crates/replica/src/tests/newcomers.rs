@@ -267,6 +267,43 @@ fn a_take_over_loses_only_the_writes_of_the_missing_nodes_wherever_it_is_ordered
 }
 
 #[test]
+fn a_node_that_is_no_member_takes_over_with_its_keys() {
+    let mut fleet = Fleet::with_a_key(&NAMES[..5]);
+    fleet.start("z");
+    fleet.run(10);
+    assert_eq!(fleet.has("z", "door"), Ok(true));
+    fleet.kill_all(&NAMES[..5]);
+    fleet.assert_waits("z");
+    for _ in 0..8 {
+        fleet.world.step(&name("z"), vec![Input::TakeOver]);
+        fleet.run(1);
+    }
+    fleet.put("z", "later").unwrap();
+    fleet.restart_all(&NAMES[..5]);
+    fleet.run(30);
+    assert_eq!(
+        ["door", "later"].map(|key| fleet.has("a", key)),
+        [Ok(true), Ok(true)],
+        "{}",
+        fleet.describe()
+    );
+}
+
+#[test]
+fn a_take_over_releases_an_empty_node_that_has_met_the_lost_keys() {
+    let mut fleet = Fleet::with_a_key(&THREE);
+    fleet.kill_all(&THREE[1..]);
+    fleet.run(3);
+    fleet.start("y");
+    fleet.assert_waits("y");
+    fleet.world.kill(THREE[0]);
+    fleet.start("z");
+    fleet.assert_waits("z");
+    fleet.world.step(&name("z"), vec![Input::TakeOver]);
+    fleet.first_leader(30_000);
+}
+
+#[test]
 fn a_take_over_by_an_empty_node_starts_a_new_cluster() {
     let mut fleet = Fleet::with_a_key(&["c"]);
     fleet.world.kill("c");

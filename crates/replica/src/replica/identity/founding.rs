@@ -61,6 +61,12 @@ impl Replica {
         let is_hint = topic.strip_prefix(root) == Some("/leader");
         if is_hint {
             self.lobby.evidence.on_hint(topic, payload);
+            if payload.is_empty() {
+                // The operator has given up the nodes that are offline.
+                self.lobby
+                    .evidence
+                    .retain_peers(|peer| self.presence.get(peer).is_some());
+            }
             self.read_hint(topic, payload, retained);
         }
         is_hint
