@@ -12,6 +12,9 @@ use events::Site;
 const SETTLING: Duration = Duration::from_secs(15);
 const IDLE: Duration = Duration::from_secs(10);
 
+/// Nodes that start together all greet each other, which is too much for one machine that runs hundreds.
+const JOIN_INTERVAL: Duration = Duration::from_millis(400);
+
 type Event = fn(Site) -> Duration;
 
 const EVENTS: [(&str, Event); 8] = [
@@ -61,11 +64,15 @@ fn print_sizes(rounds: usize) {
 
 fn measure_size(count: usize) -> (Duration, f64) {
     let mut site = Site::new(&[]);
-    site.start(count);
+    site.start(3);
+    for number in 4..=count {
+        site.add(10.0 * number as f64);
+        std::thread::sleep(JOIN_INTERVAL);
+    }
     std::thread::sleep(SETTLING);
     let mut listener = testkit::PlainClient::connect(&site.broker.url());
     listener.subscribe("#");
     std::thread::sleep(IDLE);
     let publishes = listener.messages().iter().filter(|it| !it.retain).count();
-    (site.kill_leader(), publishes as f64 / IDLE.as_secs_f64())
+    (site.kill_leader(3), publishes as f64 / IDLE.as_secs_f64())
 }

@@ -20,6 +20,9 @@ const SHOW_INTERVAL: Duration = Duration::from_millis(100);
 /// The least time between two updates of the list of online nodes, for each node in it: a longer list costs more.
 const SHOW_EACH: Duration = Duration::from_micros(100);
 
+/// The same while no event has shown a change.
+const REFRESH_EACH: Duration = Duration::from_millis(20);
+
 #[derive(Default)]
 pub(super) struct StatusPublisher {
     changed: bool,
@@ -27,6 +30,8 @@ pub(super) struct StatusPublisher {
     shown_at: Time,
     /// When the list of online nodes may be updated again.
     nodes_at: Time,
+    /// When it may be updated without news.
+    refresh_at: Time,
     /// Whether the list may have changed since its last update.
     nodes_late: bool,
 }
@@ -64,7 +69,7 @@ impl StatusPublisher {
         let is_news = std::mem::take(&mut self.changed) || self.is_leader != is_leader;
         let stale = now.since(self.shown_at) >= SHOW_INTERVAL;
         self.nodes_late |= is_news;
-        if (self.nodes_late || stale) && now >= self.nodes_at {
+        if (self.nodes_late || stale && now >= self.refresh_at) && now >= self.nodes_at {
             self.publish_nodes(node, now);
         }
         if !is_news && !stale {
@@ -87,6 +92,7 @@ impl StatusPublisher {
         let mut nodes = node.replica.active_nodes();
         let each = u32::try_from(nodes.len()).unwrap_or(u32::MAX);
         self.nodes_at = now + SHOW_EACH.saturating_mul(each);
+        self.refresh_at = now + REFRESH_EACH.saturating_mul(each);
         match nodes.iter().position(|it| it.name == *node.replica.name()) {
             Some(index) => {
                 let own = nodes.remove(index);

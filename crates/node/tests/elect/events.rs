@@ -90,7 +90,7 @@ impl Site {
         node
     }
 
-    fn add(&mut self, metric: f64) {
+    pub(crate) fn add(&mut self, metric: f64) {
         self.nodes.push(self.spawn(self.nodes.len() + 1, metric));
     }
 
@@ -129,11 +129,11 @@ impl Site {
 
     pub(crate) fn leader_is_killed(mut self, count: usize) -> Duration {
         self.start(count);
-        self.kill_leader()
+        self.kill_leader(count)
     }
 
-    pub(crate) fn kill_leader(&mut self) -> Duration {
-        let count = self.nodes.len();
+    /// Kills the best of the `count` nodes of [`Site::start`].
+    pub(crate) fn kill_leader(&mut self, count: usize) -> Duration {
         self.time(count - 1, |site| site.kill(count))
     }
 

@@ -240,11 +240,15 @@ impl Presence {
             .map(|tracked| &tracked.said.claim.node)
     }
 
-    /// Whether a node is there by its own word, rather than by the cluster's alone.
-    pub(crate) fn has_spoken(&self, key: NodeKey) -> bool {
-        let spoken = |tracked: &Tracked| tracked.active && !tracked.said.claim.is_adopted();
-        let mut nodes = self.nodes.values();
-        nodes.any(|tracked| tracked.said.claim.node.key == key && spoken(tracked))
+    /// Whether a node is online by its own word, rather than by the cluster's alone. Without its name, all are searched.
+    pub(crate) fn has_spoken(&self, key: NodeKey, name: Option<&str>) -> bool {
+        let spoken = |it: &Tracked| {
+            it.said.claim.node.key == key && it.active && !it.said.claim.is_adopted()
+        };
+        match name {
+            Some(name) => self.nodes.get(name).is_some_and(spoken),
+            None => self.nodes.values().any(spoken),
+        }
     }
 
     pub(crate) fn get<N>(&self, name: &N) -> Option<&ActiveNode>

@@ -156,7 +156,7 @@ impl Replica {
                     self.presence.interest(&node.name) == Interest::Unknown
                         && node.role != WITNESS
                         && self.is_voter(node.key)
-                        && self.presence.has_spoken(node.key)
+                        && self.presence.has_spoken(node.key, Some(node.name.as_str()))
                 })
     }
 

@@ -26,12 +26,12 @@ impl Replica {
 
     /// Why this one node keeps newer frames from being used.
     pub(super) fn older_build_of(&self, key: NodeKey) -> Option<String> {
-        if !self.is_there(key) {
+        let speaks = self.endpoint.peers.speaks(key);
+        if speaks >= Some(USUAL) || !self.is_there(key) {
             return None;
         }
         let name = self.called(key);
-        match self.endpoint.peers.speaks(key) {
-            Some(speaks) if speaks >= USUAL => None,
+        match speaks {
             Some(_) => Some(format!("{name} runs an older build: upgrade it first")),
             None => Some(format!("{name} has not said yet which build it runs")),
         }
@@ -56,7 +56,11 @@ impl Replica {
 
     pub(super) fn is_there(&self, key: NodeKey) -> bool {
         let follower = self.raft.as_ref().and_then(|raft| raft.follower(key));
-        follower.is_some_and(|follower| follower.is_heard) || self.presence.has_spoken(key)
+        let name = self
+            .raft
+            .as_ref()
+            .and_then(|raft| raft.configuration().name(key));
+        follower.is_some_and(|follower| follower.is_heard) || self.presence.has_spoken(key, name)
     }
 
     /// Broadcasts go in a version that all their receivers read: all members, and all admitted processes.
