@@ -60,7 +60,7 @@ if grep -vxF "$(root_of . | exported_from '\w+')" <<<"$released"; then
   result=1
 fi
 # The library gets protocol's types through replica. The copy exports them as replica does, for a release that had them there.
-in_protocol=$(exported_from protocol <crates/replica/src/lib.rs)
+in_protocol=$(sed -E 's/(\w+)::\{self,/{\1,/' crates/replica/src/lib.rs | exported_from protocol)
 tr -d '\n' <crates/replica/src/lib.rs | grep -oP 'pub use protocol::[^;]+;' | sed 's/protocol::/crate::/' >>"$current/crates/protocol/src/lib.rs"
 for crate in raft replica store mqtt service integrations protocol; do
   exported=$(root_of . | exported_from "${crate/protocol/replica}" | grep -xF "$released")

@@ -36,7 +36,6 @@ pub use flags::BrokerArgs;
 #[cfg(feature = "http")]
 pub use flags::UiFlags;
 pub use flags::{ConnectionArgs, InitFlags, LogFlags, NodeFlags};
-#[cfg(feature = "http")]
 pub use http::HttpSettings;
 pub use layer::{DISCOVERY_PREFIX, Layer};
 pub use resolved::{Connection, NodeSettings, unlisted};

@@ -41,7 +41,7 @@ pub fn helpers() -> MutexGuard<'static, Vec<Pid>> {
     HELPERS.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// A helper whose starter waits for its exit code. [`reap`] leaves it alone until this is dropped.
+/// A helper whose starter waits for its exit code. `reap` leaves it alone until this is dropped.
 pub struct Awaited(Pid);
 
 impl Awaited {

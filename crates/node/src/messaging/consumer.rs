@@ -61,7 +61,7 @@ impl RaftNode {
     ///
     /// # Errors
     ///
-    /// Returns the handler's error. The node then [gives up the lead](Self::try_lead#failures), and the next leader gets
+    /// Returns the handler's error. The node then [gives up the lead](Self::try_lead), and the next leader gets
     /// **the same message**. So return `Ok` for a message that no node could handle.
     ///
     /// Also fails if the node has several brokers, or if the broker refuses the connection, a filter or a publish.

@@ -5,7 +5,7 @@
 
 use crate::state::sessions::MAX_SESSIONS;
 
-/// How many bytes all keys and values may have, each pair counted with [`PAIR_OVERHEAD`](crate::PAIR_OVERHEAD). Beyond it
+/// How many bytes all keys and values may have, each pair counted with [`PAIR_OVERHEAD`](super::pair::PAIR_OVERHEAD). Beyond it
 /// what would make the state larger is answered `Full`; the leader answers so earlier for users' keys, see
 /// [`Bounds::user_bytes`].
 pub const MAX_STATE_BYTES: usize = 64 << 20;

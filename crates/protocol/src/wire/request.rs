@@ -138,7 +138,7 @@ pub enum Write {
     /// Creates a lease.
     #[n(4)]
     Grant {
-        /// The TTL in milliseconds, which is clamped to [`LEASE_TTL_MS`](crate::LEASE_TTL_MS).
+        /// The TTL in milliseconds, which is clamped to [`LEASE_TTL_MS`](crate::state::LEASE_TTL_MS).
         #[n(0)]
         ttl_ms: u64,
     },

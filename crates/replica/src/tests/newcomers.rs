@@ -295,7 +295,8 @@ fn a_take_over_releases_an_empty_node_that_has_met_the_lost_keys() {
     fleet.kill_all(&THREE[1..]);
     fleet.run(3);
     fleet.start("y");
-    fleet.assert_waits("y");
+    fleet.run(15);
+    assert!(fleet.leaders().is_empty());
     fleet.world.kill(THREE[0]);
     fleet.start("z");
     fleet.assert_waits("z");

@@ -94,7 +94,7 @@ impl Store {
         self.digest
     }
 
-    /// The cost of all pairs, in bytes, against [`MAX_STATE_BYTES`](crate::MAX_STATE_BYTES).
+    /// The cost of all pairs, in bytes, against [`MAX_STATE_BYTES`](super::bounds::MAX_STATE_BYTES).
     pub fn bytes(&self) -> usize {
         self.bytes
     }

@@ -85,6 +85,10 @@ impl Replica {
 
     pub(crate) fn set_interest(&mut self, interest: Interest) {
         (self.preference.interest, self.preference.is_outdated) = (interest, true);
+        if interest == Interest::Stopping {
+            // The successor has to know before it gets the lead.
+            self.board.next_at = self.now;
+        }
         self.outdated.rank = true;
     }
 
