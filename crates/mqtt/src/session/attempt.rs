@@ -36,7 +36,7 @@ impl From<DisconnectReason> for OpenError {
 /// SUBSCRIBE take one each.
 const OPENING_DIALS: u32 = 5;
 
-/// What every attempt to open a session needs.
+/// The state shared by all connection attempts.
 pub(crate) struct Attempt<'a> {
     pub(crate) options: &'a Options,
     pub(crate) secrets: &'a Secrets,

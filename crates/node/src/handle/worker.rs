@@ -20,7 +20,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(250);
 #[derive(Debug)]
 pub struct Worker {
     node: RaftNode,
-    /// What dropping the worker means.
+    /// The outcome to record when the worker is dropped.
     end: Mutex<WorkEnd>,
 }
 

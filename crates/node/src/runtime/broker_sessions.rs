@@ -39,7 +39,7 @@ pub(crate) struct BrokerSessions {
     reached: Reached,
     /// Whether the node has been connected since it started.
     was_connected: bool,
-    /// What has been logged about each broker's connection.
+    /// The last logged connection state of each broker.
     contacts: BTreeMap<Link, Contact>,
     /// When it was last logged that another client has our client id, for each broker.
     contested: BTreeMap<Link, Time>,

@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::exit::Failure;
 
-/// What an examination has found.
+/// The findings of a readiness check.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(from = "Encoded", into = "Encoded")]
 pub struct Report {

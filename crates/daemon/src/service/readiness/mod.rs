@@ -305,7 +305,7 @@ impl Subject {
         }
     }
 
-    /// What is sure to prevent a start.
+    /// A problem that prevents the service from starting.
     fn certain_lack(&self) -> Option<Remark> {
         let entered = self
             .settings
