@@ -489,9 +489,16 @@ impl Presence {
         self.ended.insert(name.clone(), ended);
     }
 
-    /// The cluster has agreed anew that this node is online: the leader knows of a later session.
-    pub(crate) fn forget_end(&mut self, name: &Name) {
-        self.ended.remove(name);
+    /// The cluster has agreed anew that this node is online, so the leader may know of a later session.
+    ///
+    /// The record may also have been on its way when the session ended. That is certain if the process has stopped, or if
+    /// this node leads and so wrote the record itself.
+    pub(crate) fn forget_end(&mut self, agreed: &AgreedNode, leads: bool) {
+        let is_outdated = self.has_ended(&agreed.name, (agreed.key, agreed.incarnation))
+            && (leads || self.was_stopped(agreed.name.as_str(), agreed.key));
+        if !is_outdated {
+            self.ended.remove(&agreed.name);
+        }
     }
 
     /// The cluster has agreed that this process is gone, and it is not for us to ask. Should it be

@@ -492,3 +492,26 @@ fn many_observers_cost_a_few_messages_each() {
     );
     assert!(all < 60 * MANY as usize, "{all} altogether");
 }
+
+#[test]
+fn a_record_that_was_on_its_way_brings_no_stopped_node_back() {
+    let mut world = World::formed(&["a", "b", "c"]);
+    let leader = world.leader().unwrap().to_string();
+    let others: Vec<&str> = ["a", "b", "c"]
+        .into_iter()
+        .filter(|it| *it != leader)
+        .collect();
+    others.iter().for_each(|it| world.hang_disk(it));
+    world.step(
+        &name(others[0]),
+        vec![Input::SetMetric(Metric::new(7.0).unwrap())],
+    );
+    world.run(SECOND / 4);
+    world.step(&name(others[0]), vec![Input::Shutdown]);
+    world.run(SECOND / 10);
+    world.mend_disk(others[1]);
+    for _ in 0..100 {
+        world.run(super::world::HOP);
+        assert!(!sees(&world, &leader, others[0]) && !sees(&world, others[1], others[0]));
+    }
+}

@@ -574,8 +574,9 @@ impl Replica {
             let Some(node) = after.or(before.as_ref()).map(|node| self.listed(node)) else {
                 continue;
             };
-            if after.is_some() {
-                self.presence.forget_end(&name);
+            if let Some(after) = after {
+                self.presence
+                    .forget_end(after, self.roll_call.ledger.is_some());
             }
             if name == self.endpoint.name || self.watching().watches(&node) {
                 continue;
