@@ -48,14 +48,15 @@ impl MetricHistory {
             let steps = VecDeque::new();
             let mut node = known.remove(&key).unwrap_or(Steps { metric, steps });
             node.steps.retain(|(at, _)| now.since(*at) < MEMORY);
-            if node.metric != metric {
+            // Giving way and coming back says nothing about how noisy a metric is.
+            if node.metric != metric && node.metric.max(metric) < Metric::STEPPED_DOWN {
                 if node.steps.len() == MAX_STEPS {
                     node.steps.pop_front();
                 }
                 node.steps
                     .push_back((now, node.metric.behind(metric).abs()));
-                node.metric = metric;
             }
+            node.metric = metric;
             self.0.insert(key, node);
         }
     }
@@ -101,6 +102,12 @@ mod tests {
         assert!(is_clear([30.0, 20.0], 25.0));
         assert!(is_clear([0.0, -1.0], 0.0));
         assert!(!is_clear([50.0, 45.0], 55.0));
+    }
+
+    #[test]
+    fn giving_way_is_not_noise() {
+        let restarts = [Metric::FAILED.value(), Metric::IDLE.value(), 10.0].repeat(5);
+        assert!(is_clear(restarts, 50.0));
     }
 
     #[test]
