@@ -136,6 +136,12 @@ pub struct PairReport {
     /// In a question, the sender's clock in microseconds. The answer repeats it.
     #[n(2)]
     pub asked_at: Option<u64>,
+    /// Identifies the sender's machine, if it has `--take-over-after`.
+    #[n(3)]
+    pub machine: Option<u64>,
+    /// The sender is shutting down with the broker, and has stored that it will not take over by time.
+    #[cbor(n(4), with = "raft::codec::unless_default", has_nil)]
+    pub waives: bool,
 }
 
 /// A committed entry, told from another at the same position.

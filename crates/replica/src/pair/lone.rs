@@ -7,12 +7,14 @@
 //! | With `--take-over-after`, it has a permit. | The peer waits for longer than the permit lasts (`silence.rs`). |
 //! | Without it, it was the exclusive leader when its last session ended. | The peer has no vote, and never takes over by itself. |
 //! | An operator has declared the peer off. | The operator keeps it off until it can reach this node. |
+//! | The peer has shut down with the broker. | It has waived its take-over (`waiver.rs`). |
 //!
 //! A node that has never had a session since its start does not count as exclusive. It may be an old image of the disk,
 //! and only the broker would show that.
 
 use std::time::Duration;
 
+use protocol::channel::keys::Incarnation;
 use protocol::channel::link::Link;
 use protocol::name::Name;
 use raft::Time;
@@ -50,9 +52,15 @@ impl Pair {
     }
 
     /// A process with the cluster key has sent a fresh frame under this name.
-    pub(crate) fn on_fresh_frame(&mut self, node: &Situation<'_>, from: &Name) {
-        if node.is_rival(from) {
-            let notes = &mut self.notebook.notes;
+    pub(crate) fn on_fresh_frame(
+        &mut self,
+        node: &Situation<'_>,
+        from: &Name,
+        process: Incarnation,
+    ) {
+        let notes = &mut self.notebook.notes;
+        if node.is_rival(from) && notes.waived_by != Some(process.0) {
+            notes.waived_by = None;
             notes.is_vouched = false;
             notes.is_outdated = false;
             notes.was_shut_down &= self.is_system_stopping;
@@ -61,17 +69,22 @@ impl Pair {
 
     /// Whether [`Pair::on_fresh_frame`] could change anything.
     pub(crate) fn awaits_peer(&self) -> bool {
-        self.is_vouched() || self.notebook.notes.was_shut_down || self.notebook.notes.is_outdated
+        let notes = &self.notebook.notes;
+        notes.is_vouched || notes.was_shut_down || notes.is_outdated || notes.waived_by.is_some()
     }
 
     /// This voter is about to stop, because its machine shuts down.
-    pub(crate) fn on_system_stopping(&mut self) {
+    pub(crate) fn on_system_stopping(&mut self, node: &Situation<'_>) {
+        self.consider_waiver(node);
         self.is_system_stopping = true;
         self.notebook.notes.was_shut_down = self.timed.is_some();
     }
 
-    pub(crate) fn on_notes_written(&mut self, has_succeeded: bool, now: Time) {
-        self.notebook.on_written(has_succeeded, now);
+    pub(crate) fn on_notes_written(&mut self, node: &Situation<'_>, has_succeeded: bool) {
+        self.notebook.on_written(has_succeeded, node.now);
+        if self.announces_waiver() {
+            self.ask_rivals(node);
+        }
     }
 
     /// Decides whether this node works without a session, and stores the notes if they have changed.
@@ -80,6 +93,7 @@ impl Pair {
             return;
         }
         let (votes_alone, has_rival) = (node.votes_alone(), node.rivals().next().is_some());
+        self.update_waiver(node);
         // A peer that was removed never returns.
         let is_needless = !has_rival && node.reaches_broker;
         self.notebook.notes.is_vouched &= votes_alone && !is_needless;

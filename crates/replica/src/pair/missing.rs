@@ -255,8 +255,9 @@ impl Pair {
             configured: raft.configuration_index(),
             committed: raft.commit_index(),
         };
-        let may_agree =
-            settled.committed >= settled.configured && self.peer.as_ref().is_some_and(is_there);
+        let may_agree = settled.committed >= settled.configured
+            && self.peer.as_ref().is_some_and(is_there)
+            && !self.is_dropping_waiver();
         let may_go_alone = peer.is_some() && raft.partner() == peer && node.could_go_alone();
         let patience = self.patience_with_peer(node, raft);
         let notice = match self.kind() {

@@ -21,6 +21,7 @@
 //!   `old_files.rs` tracks which synced files are stale afterwards.
 //! - `lone.rs` keeps a survivor working without a broker, and `notes.rs` persists what it needs
 //!   after a restart.
+//! - `waiver.rs` lets the broker's machine shut down.
 //! - `operator.rs` handles a take-over that an operator orders.
 //! - `other_key.rs` keeps a node from continuing alone beside one with another cluster key.
 //! - `votes.rs` restores the vote of a peer that has returned.
@@ -45,6 +46,7 @@ mod tests;
 pub(crate) mod tiebreak;
 mod timed;
 mod votes;
+mod waiver;
 
 use std::time::Duration;
 
@@ -68,6 +70,7 @@ pub(crate) use situation::Situation;
 pub(crate) struct Pair {
     tiebreak: Tiebreak,
     peer: Option<(NodeKey, Name)>,
+    peer_machine: Option<u64>,
     contact: PeerContact,
     standby: Standby,
     timed: Option<TimedTakeOver>,
@@ -148,6 +151,7 @@ impl Pair {
         Pair {
             tiebreak: Tiebreak::new(options.tiebreaker),
             peer: None,
+            peer_machine: None,
             contact: PeerContact::default(),
             standby: Standby::default(),
             timed,

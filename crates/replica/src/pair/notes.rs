@@ -22,10 +22,14 @@ pub(super) struct Notes {
     /// This node's last session with it, while this node votes alone.
     pub(super) own_session: Option<u64>,
     pub(super) permit: Option<StoredPermit>,
-    /// An operator has declared the peer off, and it has not been heard since.
+    /// An operator or a waiver has declared the peer off, and it has not been heard since.
     pub(super) is_vouched: bool,
     /// This node gave up its vote because its machine was shutting down.
     pub(super) was_shut_down: bool,
+    /// This node has promised not to take over by time (`waiver.rs`).
+    pub(super) has_waived: bool,
+    /// The peer's process that has promised the same.
+    pub(super) waived_by: Option<[u8; 16]>,
     /// The peer was seen leading with another cluster key, so it may have writes that this node lacks.
     pub(super) is_outdated: bool,
 }

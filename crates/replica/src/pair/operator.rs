@@ -19,7 +19,8 @@ impl Pair {
     }
 
     pub(super) fn vouched_trouble(&self, node: &Situation<'_>) -> Option<Trouble> {
-        let peer = self.is_vouched().then(|| node.rival()).flatten()?;
+        let is_ordered = self.is_vouched() && self.notebook.notes.waived_by.is_none();
+        let peer = is_ordered.then(|| node.rival()).flatten()?;
         let node = node.name.clone();
         Some(Trouble::Vouched { node, peer })
     }
@@ -100,6 +101,7 @@ impl Pair {
         self.with_tiebreak(node, |pair, _| {
             pair.skipped_tokens = floor;
             pair.notebook.notes.is_outdated = false;
+            pair.notebook.notes.waived_by = None;
             pair.tiebreak.on_take_over();
         });
     }

@@ -25,6 +25,9 @@ pub(crate) struct Situation<'a> {
     /// The nodes that are online with another cluster key, and whether each says that it leads.
     pub(crate) other_key: &'a BTreeMap<String, bool>,
     pub(crate) reaches_broker: bool,
+    pub(crate) machine: Option<u64>,
+    /// The first broker runs on this machine.
+    pub(crate) hosts_broker: bool,
     /// The node has no session at all.
     pub(crate) is_cut_off: bool,
     /// The node is about to stop.

@@ -282,6 +282,8 @@ impl Pair {
             votes_alone: node.votes_alone(),
             take_over_ms: after.map(|after| after.as_millis() as u64),
             asked_at: asked_at.map(|at| at.0),
+            machine: after.and(node.machine),
+            waives: self.announces_waiver(),
         }
     }
 
@@ -310,6 +312,12 @@ impl Pair {
         timed.differing = (theirs != Some(timed.after_ms())).then(|| from.clone());
         let theirs = Duration::from_millis(theirs.unwrap_or(0).min(u32::MAX.into()));
         timed.silence.set_peer_after(theirs);
+        if let Some(pair) = report
+            .pair
+            .filter(|_| self.is_peer(key) && !node.split_brain.is_foreign(key))
+        {
+            self.note_waiver(pair, node.peers.incarnation(key));
+        }
     }
 
     /// The questions of [`Action::Ask`] have left, and after them this probe.
@@ -325,7 +333,7 @@ impl Pair {
         let is_able = node.is_running && node.could_go_alone() && !node.split_brain.is_retiring();
         let peer = self
             .awaited_peer(node)
-            .filter(|_| is_able && !self.is_outdated(node));
+            .filter(|_| is_able && !self.is_outdated(node) && !self.is_bound_by_waiver(node));
         let (Some(peer), Some(timed)) = (peer, &mut self.timed) else {
             return;
         };
@@ -381,7 +389,7 @@ impl Pair {
         }
     }
 
-    fn ask_rivals(&mut self, node: &Situation<'_>) {
+    pub(super) fn ask_rivals(&mut self, node: &Situation<'_>) {
         let mut names = BTreeSet::new();
         let rivals = node.rivals().filter(|(_, member)| names.insert(*member));
         let rivals = rivals.filter_map(|(key, member)| {
@@ -428,11 +436,13 @@ impl Pair {
                 peer,
                 after,
             }),
-            Some(peer) if outage.is_some() => Some(Trouble::TakesOverLater {
-                node: me,
-                peer,
-                after,
-            }),
+            Some(peer) if outage.is_some() && !self.is_bound_by_waiver(node) => {
+                Some(Trouble::TakesOverLater {
+                    node: me,
+                    peer,
+                    after,
+                })
+            }
             _ => {
                 let other = timed.differing.clone().filter(|it| node.is_rival(it))?;
                 Some(Trouble::OtherTakeOverTime { other, after })

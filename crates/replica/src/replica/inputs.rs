@@ -57,7 +57,7 @@ impl Replica {
             Input::FormationSaved => self.on_formation_saved(),
             Input::Fenced(is_off) => self.with_pair(|pair, node, _| pair.on_fenced(node, is_off)),
             Input::PairNotesSaved(is_durable) => {
-                self.with_pair(|pair, node, _| pair.on_notes_written(is_durable, node.now));
+                self.with_pair(|pair, node, _| pair.on_notes_written(node, is_durable));
             }
             Input::Disk(trouble) => self.disk.warning = trouble,
             Input::ConfigProblem(problem) => self.board.config_problem = problem,
@@ -375,7 +375,7 @@ impl Replica {
             self.presence.on_heard(&from, key, incarnation);
             self.on_same(&from, key, incarnation);
             if self.pair.as_ref().is_some_and(Pair::awaits_peer) {
-                self.with_pair(|pair, node, _| pair.on_fresh_frame(node, &from));
+                self.with_pair(|pair, node, _| pair.on_fresh_frame(node, &from, incarnation));
             }
         }
         match (body, lobby) {

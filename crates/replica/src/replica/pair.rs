@@ -31,6 +31,8 @@ macro_rules! pair_situation {
             ring: &$node.endpoint.ring,
             other_key: &$node.site.other_key,
             reaches_broker: $node.reaches_broker(),
+            machine: $node.site.machine,
+            hosts_broker: $node.site.is_local[0],
             is_cut_off: $node.live.is_empty(),
             is_leaving: $node.leaving.is_some() || $node.interest() == Interest::Stopping,
             is_transferring: !$node.transfers.is_idle(),

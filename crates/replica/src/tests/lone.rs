@@ -442,3 +442,61 @@ fn after_a_shutdown_only_files_that_are_known_to_have_changed_are_old() {
         assert_eq!(plant.holds("a", "newest files on b"), are_old, "{case:?}");
     }
 }
+
+/// Shuts `a` down, and with it the broker that it hosts.
+fn shut_down_with_broker(has_full_disk: bool) -> Plant {
+    let mut plant = pair();
+    for (machine, who) in (0..).zip(["a", "b"]) {
+        plant.kill(who);
+        let mut disk = plant.disk(who);
+        disk.config.machine = Some(machine);
+        plant.boot_from(disk);
+        plant.run(FAILOVER);
+    }
+    plant.stop_program("a");
+    plant.world.nodes.get_mut(&name("a")).unwrap().has_full_disk = has_full_disk;
+    let found = Input::BrokerFound {
+        link: crate::Link::FIRST,
+        addresses: vec![plant.world.broker_address.to_owned()],
+        is_local: true,
+    };
+    plant
+        .world
+        .step(&name("a"), vec![found, Input::SystemStopping, Input::Leave]);
+    plant.run(2 * SECOND);
+    plant.world.stop_broker();
+    plant.run(2 * AFTER);
+    plant
+}
+
+#[test]
+fn the_brokers_machine_shuts_down_and_takes_over_only_after_the_two_have_met_again() {
+    let mut plant = shut_down_with_broker(false);
+    assert_eq!(plant.sole_runner(), "b");
+    reboot(&mut plant, "b");
+    plant.run(2 * FAILOVER);
+    let starts = plant.starts.len();
+
+    plant.world.deaf_to = vec![("a", "b"), ("b", "a"), ("b", "b")];
+    plant.world.start_broker();
+    plant.boot("a");
+    plant.run(3 * AFTER);
+    assert_eq!(
+        (plant.sole_runner(), take_overs(&plant, "a")),
+        ("b".to_owned(), 0)
+    );
+
+    plant.world.deaf_to.clear();
+    plant.run(AFTER);
+    assert_whole(&plant);
+    assert_eq!(plant.starts.len(), starts);
+    plant.cut_power();
+    plant.boot("a");
+    plant.run(AFTER + FAILOVER);
+    assert_eq!(plant.sole_runner(), "a");
+}
+
+#[test]
+fn a_waiver_that_was_not_stored_is_not_given() {
+    assert_eq!(shut_down_with_broker(true).running(), NOWHERE);
+}

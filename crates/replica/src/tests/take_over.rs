@@ -381,6 +381,8 @@ fn only_a_fresh_answer_of_a_peer_that_needs_this_node_gives_a_permit() {
             votes_alone,
             take_over_ms: None,
             asked_at: Some(asked_at.0),
+            machine: None,
+            waives: false,
         });
         replica.on_peer_hello(&name("a"), key, &answer);
         assert_eq!(

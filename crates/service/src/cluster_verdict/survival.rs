@@ -243,7 +243,7 @@ impl<'a> Site<'a> {
                 ),
                 Some(Obstacle::Broker) => (
                     format!("the broker runs on {machine}, and fails with it"),
-                    self.remedy_for_broker().to_owned(),
+                    self.remedy_for_broker(machine),
                 ),
                 Some(Obstacle::Tiebreaker) if self.facts.reports().next().is_none() => (
                     "the tiebreaker is not ready".to_owned(),
@@ -268,8 +268,6 @@ impl<'a> Site<'a> {
     }
 
     fn remedy_for_votes(&self) -> String {
-        let mut nodes = self.facts.nodes.iter();
-        let host = nodes.find(|node| self.brokers_on(&node.status.node) > 0);
         // A node that is no member has no paths.
         let is_observer = |it: &&NodeFacts| {
             let node = &*it.status.node;
@@ -281,29 +279,28 @@ impl<'a> Site<'a> {
             |remedy, it| format!("{remedy} and run `mqraft member add {}`", it.status.node),
         );
         let vote = "`mqraft member add NODE`; in a cluster that was founded with --auto, that happens by itself";
-        match (self.facts.nodes.len(), self.voters, host) {
+        match (self.facts.nodes.len(), self.voters) {
             (..=1, ..) => {
                 "run a node on each of its machines, with `--tiebreaker broker` if they are two"
                     .to_owned()
             }
-            (2, _, None) => format!("{tiebreaker}, or add a third node or a witness"),
-            (2, _, Some(host)) => format!(
-                "move the broker from {} to a third machine, and {tiebreaker}",
-                host.status.node
-            ),
-            (_, 1, _) => format!("two more nodes need a vote ({vote})"),
+            (2, _) => format!("{tiebreaker}, or add a third node or a witness"),
+            (_, 1) => format!("two more nodes need a vote ({vote})"),
             _ => format!("a third node needs a vote ({vote})"),
         }
     }
 
-    fn remedy_for_broker(&self) -> &'static str {
+    fn remedy_for_broker(&self, host: &str) -> String {
         let all_listen = self.facts.nodes.iter().all(|it| it.direct_peers.is_some());
-        match self.voters {
-            ..=2 => "move the broker to a third machine",
-            _ if all_listen => {
-                "allow the port of `--direct` between the other machines, or move the broker to a machine of its own"
-            }
-            _ => "give all machines `--direct`, or move the broker to a machine of its own",
+        let other = self.online.iter().find(|it| **it != host);
+        match (self.voters, other) {
+            (2, Some(other)) => format!(
+                "either machine may shut down cleanly, but if {host} dies, run `mqraft take-over {other}` on {other}. To fail over without you, move the broker to a third machine"
+            ),
+            (..=2, _) if !self.is_pair() => self.remedy_for_votes(),
+            (..=2, _) => "move the broker to a third machine".to_owned(),
+            _ if all_listen => "allow the port of `--direct` between the other machines, or move the broker to a machine of its own".to_owned(),
+            _ => "give all machines `--direct`, or move the broker to a machine of its own".to_owned(),
         }
     }
 
@@ -348,11 +345,18 @@ impl<'a> Site<'a> {
             let best = left.map(reaches_rest).max_by_key(|it| (it.is_none(), *it));
             best.unwrap_or(Some(Obstacle::Service))
         };
+        let has_no_broker = |node| {
+            hosted > 0
+                && self
+                    .report(node)
+                    .is_some_and(|it| usize::from(it.connected) <= hosted)
+        };
         let is_old = |it: &&str| self.facts.node(it).is_some_and(|it| it.report.is_none());
         let is_unknown = gone.iter().chain(&rest).any(is_old);
         let obstacles = [
             decision,
             self.facts.services.is_none().then_some(Obstacle::Service),
+            matches!(rest[..], [last] if has_no_broker(last)).then_some(Obstacle::Broker),
             is_unknown.then_some(Obstacle::Unknown),
         ];
         let obstacles = obstacles.into_iter().chain(self.services().map(of_service));

@@ -157,7 +157,7 @@ fn a_machine_is_lost_with_everything_that_it_hosts() {
         (
             site("a b").serving("a b").broker_on("b"),
             "",
-            Some("move the broker from b"),
+            Some("give both machines `--tiebreaker broker`"),
         ),
         (pair(), "a b", None),
         (
@@ -165,7 +165,11 @@ fn a_machine_is_lost_with_everything_that_it_hosts() {
             "b",
             Some("to a third machine"),
         ),
-        (pair().broker_on("b"), "a", Some("to a third machine")),
+        (
+            pair().broker_on("b"),
+            "a",
+            Some("if b dies, run `mqraft take-over a` on a"),
+        ),
         (
             pair()
                 .direct()

@@ -1,9 +1,9 @@
 //! Tests that a cluster really survives the failures that its `survives` line lists.
 //!
 //! Sites vary in their size (two or three nodes), their recommended settings, the broker's
-//! location, firewalls and access lists. Real nodes form a cluster and run one service. The site is
-//! then degraded, and every node gives its verdict. For each machine whose loss is reported as
-//! survivable, the seed is replayed and that machine is removed with all that it hosts. The service
+//! location, firewalls and access lists. Real nodes form a cluster and run one service. Some are
+//! restarted, the site is degraded, and every node gives its verdict. For each machine whose loss is not named as
+//! fatal, the seed is replayed and that machine is removed with all that it hosts. The service
 //! must then work.
 //!
 //! `network.rs` simulates the nodes, the broker and the direct paths. `program.rs` simulates a
@@ -40,6 +40,10 @@ struct Layout {
     /// The machine of the broker.
     broker: usize,
     faults: Vec<Fault>,
+    /// Whether the nodes form their cluster without a list of voters.
+    is_auto: bool,
+    /// The nodes that are restarted before the faults.
+    restarts: Vec<usize>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -114,6 +118,10 @@ impl Layout {
             nodes,
             broker,
             faults,
+            is_auto: rng.chance(0.5),
+            restarts: (0..rng.below(3))
+                .map(|_| rng.below(count as u64) as usize)
+                .collect(),
         }
     }
 
@@ -157,7 +165,7 @@ fn try_promises(seed: u64) -> usize {
     let story = format!("{Convergence}: seed {seed}, {layout:?}");
     let (network, verdicts) = spoiled(&layout, seed);
     let mut promised = BTreeSet::new();
-    for verdict in &verdicts {
+    for (online, verdict) in &verdicts {
         let may_fail = verdict.survival.iter().flat_map(|it| &it.may_fail);
         let may_fail: Vec<usize> = may_fail.map(|name| network.place_of(name)).collect();
         let is_ok = verdict.level == Level::Ok;
@@ -171,6 +179,10 @@ fn try_promises(seed: u64) -> usize {
             "{story}: it is ok, and promises no failover: {verdict:?}"
         );
         promised.extend(may_fail);
+        if let Some(survival) = &verdict.survival {
+            let unnamed = online.iter().filter(|node| !survival.needed.contains(node));
+            promised.extend(unnamed.map(|node| network.place_of(node)));
+        }
     }
     for lost in &promised {
         let (mut network, _) = spoiled(&layout, seed);
@@ -185,9 +197,13 @@ fn try_promises(seed: u64) -> usize {
 }
 
 /// The site after its faults, and the verdict of each node.
-fn spoiled(layout: &Layout, seed: u64) -> (Network, Vec<ClusterVerdict>) {
+fn spoiled(layout: &Layout, seed: u64) -> (Network, Vec<(Vec<String>, ClusterVerdict)>) {
     let mut network = Network::new(layout, seed);
     network.run_for(START);
+    for place in &layout.restarts {
+        network.restart(*place);
+        network.run_for(START);
+    }
     assert!(
         network.working().is_some(),
         "{Convergence}: {layout:?} does not start"

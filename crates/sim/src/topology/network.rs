@@ -6,8 +6,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use raft::{Durable, NodeKey, Time};
 use replica::{
-    Backlog, Config, Effect, Environment, Event, Failover, Input, Link, Name, Publish, Replica,
-    Session,
+    Backlog, Config, Effect, Environment, Event, Failover, Input, Link, Name, Plan, Publish,
+    Replica, Session,
 };
 use service::{ClusterFacts, ClusterVerdict, ServiceKeys};
 
@@ -37,6 +37,7 @@ pub(super) struct Network {
 
 struct Node {
     settings: Settings,
+    disk: Disk,
     replica: Replica,
     program: Option<Program>,
     inputs: Vec<Input>,
@@ -44,6 +45,13 @@ struct Node {
     /// The connections that the node believes in.
     has_session: bool,
     peers: Vec<usize>,
+}
+
+#[derive(Clone)]
+struct Disk {
+    config: Config,
+    formation: Option<Bytes>,
+    durable: Durable,
 }
 
 fn name(place: usize) -> Name {
@@ -72,37 +80,26 @@ impl Network {
                     voters,
                 )
             };
-            let replica = Replica::new(config, None, Durable::default(), rng.bytes(), Time(0));
-            let replica = replica.expect("it starts");
-            let mut inputs = vec![Input::BrokerFound {
-                link: Link::FIRST,
-                addresses: vec!["broker".to_owned()],
-                is_local: settings.machine == layout.broker,
-            }];
+            let plan = if layout.is_auto {
+                Plan::Auto
+            } else {
+                config.plan.clone()
+            };
             let is_peer =
                 |it: &usize| *it != place && settings.has_direct && layout.nodes[*it].has_direct;
-            let peers: Vec<usize> = (0..count).filter(is_peer).collect();
-            if settings.has_direct {
-                inputs.push(Input::DirectAddresses(vec![format!(
-                    "192.0.2.{place}:7374"
-                )]));
-                inputs.push(Input::DirectPeers(
-                    peers.iter().map(|it| name(*it).to_string()).collect(),
-                ));
-            }
-            let sessions = [Session::first(1)]
-                .into_iter()
-                .chain(peers.first().map(|_| DIRECT));
-            inputs.extend(sessions.map(Input::Connected));
-            Node {
-                settings: *settings,
-                program: (!settings.is_witness).then(|| Program::new(name(place))),
-                inputs,
-                filters: replica.session_plan().subscriptions().to_vec(),
-                replica,
-                has_session: true,
-                peers,
-            }
+            let disk = Disk {
+                config: Config { plan, ..config },
+                formation: None,
+                durable: Durable::default(),
+            };
+            Node::start(
+                *settings,
+                disk,
+                (0..count).filter(is_peer).collect(),
+                layout.broker,
+                rng.bytes(),
+                Time(0),
+            )
         };
         Network {
             now: Time(0),
@@ -135,8 +132,8 @@ impl Network {
         })
     }
 
-    /// Has each node poll the others, as for its metrics.
-    pub(super) fn verdicts(&mut self) -> Vec<ClusterVerdict> {
+    /// Has each node poll the others, as for its metrics. Returns the nodes that answered it, and its verdict.
+    pub(super) fn verdicts(&mut self) -> Vec<(Vec<String>, ClusterVerdict)> {
         let mut waiting = self.running();
         waiting
             .iter()
@@ -155,10 +152,37 @@ impl Network {
                     .map(|it| &self.nodes[self.place_of(it)].replica);
                 let leader = leader.filter(|leader| leader.status().is_leader);
                 facts.services = leader.map(|it| ServiceKeys::of(it.store()).statuses());
-                verdicts.push(facts.verdict(0));
+                let online = facts.nodes.iter().map(|it| it.status.node.clone());
+                verdicts.push((online.collect(), facts.verdict(0)));
             }
         }
         verdicts
+    }
+
+    /// Stops a node cleanly, and starts it again from its disk.
+    pub(super) fn restart(&mut self, place: usize) {
+        self.nodes[place].inputs.push(Input::Leave);
+        while !self.nodes[place].replica.has_stopped() {
+            self.run_for(TURN);
+        }
+        let Node {
+            settings,
+            disk,
+            peers,
+            ..
+        } = self.nodes.remove(place);
+        let node = Node::start(
+            settings,
+            disk,
+            peers,
+            self.broker,
+            Rng::new(self.now.0).bytes(),
+            self.now,
+        );
+        self.nodes.insert(place, node);
+        for (topic, payload) in self.retained.clone() {
+            self.deliver(place, &Publish::retained(topic, payload), true);
+        }
     }
 
     pub(super) fn spoil(&mut self, faults: &[Fault]) {
@@ -230,8 +254,27 @@ impl Network {
             }
             Effect::PublishOver(Link::DIRECT, publish) => self.send_directly(place, &publish),
             Effect::PublishOver(_, publish) => self.send_to_broker(place, &publish),
-            Effect::Persist(persist) => node.inputs.push(Input::Persisted(persist.seq)),
-            Effect::SaveFormation(_) => node.inputs.push(Input::FormationSaved),
+            Effect::Persist(persist) => {
+                assert!(
+                    persist.snapshot.is_none(),
+                    "these logs are too short for a snapshot"
+                );
+                let durable = &mut node.disk.durable;
+                durable.hard_state = persist.hard_state.unwrap_or(durable.hard_state);
+                if let Some(first) = persist.entries.first() {
+                    durable.entries.retain(|entry| entry.index < first.index);
+                }
+                durable.entries.extend(persist.entries);
+                node.inputs.push(Input::Persisted(persist.seq));
+            }
+            Effect::SaveFormation(record) => {
+                node.disk.formation = Some(record);
+                node.inputs.push(Input::FormationSaved);
+            }
+            Effect::SavePairNotes(notes) => {
+                node.disk.config.pair_notes = Some(notes);
+                node.inputs.push(Input::PairNotesSaved(true));
+            }
             Effect::Read(topic) => {
                 if !node.filters.contains(&topic) {
                     node.filters.push(topic.clone());
@@ -244,7 +287,8 @@ impl Network {
                 node.inputs.push(Input::Fenced(true));
                 self.remove(self.nodes[self.place_of(peer.as_str())].settings.machine);
             }
-            Effect::Done { result, .. } => {
+            // The highest token marks a node's own requests.
+            Effect::Done { token, result } if token.0 != u64::MAX => {
                 node.program
                     .as_mut()
                     .expect("its caller")
@@ -360,6 +404,51 @@ impl Network {
 }
 
 impl Node {
+    fn start(
+        settings: Settings,
+        disk: Disk,
+        peers: Vec<usize>,
+        broker: usize,
+        seed: [u8; 32],
+        now: Time,
+    ) -> Node {
+        let Disk {
+            config,
+            formation,
+            durable,
+        } = disk.clone();
+        let replica =
+            Replica::new(config, formation.as_deref(), durable, seed, now).expect("it starts");
+        let mut inputs = vec![Input::BrokerFound {
+            link: Link::FIRST,
+            addresses: vec!["broker".to_owned()],
+            is_local: settings.machine == broker,
+        }];
+        if settings.has_direct {
+            inputs.push(Input::DirectAddresses(vec![format!(
+                "192.0.2.{}:7374",
+                settings.machine
+            )]));
+            inputs.push(Input::DirectPeers(
+                peers.iter().map(|it| name(*it).to_string()).collect(),
+            ));
+        }
+        let sessions = [Session::first(1)]
+            .into_iter()
+            .chain(peers.first().map(|_| DIRECT));
+        inputs.extend(sessions.map(Input::Connected));
+        Node {
+            settings,
+            disk,
+            program: (!settings.is_witness).then(|| Program::new(replica.name().clone())),
+            inputs,
+            filters: replica.session_plan().subscriptions().to_vec(),
+            replica,
+            has_session: true,
+            peers,
+        }
+    }
+
     fn receive(&mut self, over: Link, publish: &Publish, retained: bool) {
         if self.filters.iter().any(|it| matches(it, &publish.topic)) {
             self.inputs.push(Input::Received {

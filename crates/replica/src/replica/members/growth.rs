@@ -636,8 +636,8 @@ impl Replica {
     pub(crate) fn on_system_stopping(&mut self) {
         self.growth.is_system_stopping = true;
         let has_partner = self.raft.as_ref().and_then(Raft::partner).is_some();
-        if let Some(pair) = self.pair.as_mut().filter(|_| has_partner) {
-            pair.on_system_stopping();
+        if has_partner {
+            self.with_pair(|pair, node, _| pair.on_system_stopping(node));
         }
     }
 

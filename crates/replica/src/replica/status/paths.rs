@@ -43,9 +43,9 @@ type Arrivals = [[Option<Time>; 2]; Link::MAX + 1];
 /// What a node knows about its surroundings.
 #[derive(Default)]
 pub(crate) struct Site {
-    machine: Option<u64>,
+    pub(crate) machine: Option<u64>,
     /// Whether each broker ran on this machine when it was last connected.
-    is_local: [bool; Link::MAX],
+    pub(crate) is_local: [bool; Link::MAX],
     /// Why the last attempt to connect to each broker was refused.
     pub(super) refusals: [Option<String>; Link::MAX],
     /// The other members at the time of the last test.
