@@ -107,7 +107,7 @@ fi
 
 says "sudo" on gw-1 "runuser -u nobody -- $setup"
 typed gw-1 "$setup" <<<""
-has_said "single process on another machine? [Y/n]"
+has_said "single process? [Y/n]"
 has_said "opens TCP port 7374"
 has_said "mqraft ui"
 fails typed gw-2 "$setup" <<<""

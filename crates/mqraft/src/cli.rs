@@ -142,6 +142,8 @@ pub(crate) enum Command {
     Setup(setup::Setup),
     Invite(setup::Invite),
     Join(setup::Join),
+    #[command(alias = "reset")]
+    Leave(setup::Leave),
     Init(init::Init),
     #[command(subcommand)]
     Config(config::ConfigCommand),
@@ -151,6 +153,7 @@ pub(crate) enum Command {
     #[command(subcommand)]
     Snapshot(snapshot::SnapshotCommand),
     Recover(snapshot::Recover),
+    Forget(crate::commands::forget::Forget),
     #[command(subcommand)]
     Homeassistant(homeassistant::HomeAssistantCommand),
     Doctor(doctor::DoctorArgs),
@@ -255,6 +258,8 @@ impl Command {
             Command::Setup(args) => args.run(&context).await,
             Command::Invite(args) => args.run(&context),
             Command::Join(args) => args.run(&context).await,
+            Command::Leave(args) => args.run(&context).await,
+            Command::Forget(args) => args.run(&context).await,
             Command::Init(args) => args.run(&context),
             Command::Config(args) => args.run(&context).await,
             Command::Keygen(args) => args.run(&context),

@@ -99,7 +99,7 @@ macro_rules! settings_table {
             direct: String { value: "ADDRESS:PORT", default: "off" }
                 option direct => |node, address| node.direct(address);
             /// With `broker`, two machines can fail over without a third node, because the broker decides which one
-            /// continues. The broker must be a single process on another machine. A clustered or bridged broker may
+            /// continues. The broker must be a single process. A clustered or bridged broker may
             /// let both continue
             tiebreaker: String { value: "KIND", default: "none", conflicts: &["--fence"] }
                 option tiebreaker => |node, kind| node.tiebreaker(kind);

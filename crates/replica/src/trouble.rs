@@ -414,7 +414,7 @@ impl Trouble {
                     "this cluster exists, {leader} led it last, and none of its voters answers"
                 ),
                 format!(
-                    "start them again, with their own data directories. If these directories are lost and another node still has its own, `mqraft recover` there keeps the keys: docs/recovery.md, \"Loss of the majority\". Only if all data directories are lost (as in a container without a volume): `mosquitto_pub -r -n -t {topic}` clears the retained message, and a new cluster is founded"
+                    "start them again, with their own data directories. If these directories are lost and another node still has its own, `mqraft recover` there keeps the keys: docs/recovery.md, \"Loss of the majority\". Only if all data directories are lost (as in a container without a volume): `mqraft forget` clears the retained message on {topic}, and a new cluster is founded"
                 ),
             ),
             Trouble::KeysOffline { nodes } => Problem::new(
@@ -585,7 +585,7 @@ impl Trouble {
                 ),
                 match peer_leads {
                     true => format!(
-                        "give both machines the same key file. {peer} leads and may be running the services, so {node} cannot take over while it runs. If a machine was set up again with a new disk, stop it, move its configuration and data directory away, and let it join the other"
+                        "give both machines the same key file. {peer} leads and may be running the services, so {node} cannot take over while it runs. If a machine was set up again with a new disk, run `mqraft leave --force` there, and let it join the other"
                     ),
                     false => format!(
                         "give both machines the same key file. Until then, `mqraft take-over {node}` lets {node} go on alone"

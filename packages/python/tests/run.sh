@@ -30,6 +30,8 @@ notices=$package/../release/notices.py
 ruff check --config "$package/pyproject.toml" "$notices"
 ruff format --config "$package/pyproject.toml" --check "$notices"
 mypy --strict --cache-dir "$folder/cache" "$notices"
+ruff check --no-cache "$package/../deb"
+ruff format --no-cache --line-length 120 --check "$package/../deb"
 if [ -n "${MQRAFT_BUILT:-}" ]; then
   installed=$(python -c 'import sysconfig; print(sysconfig.get_path("platlib"))')/raft_over_mqtt
   cp -r "$package/python/raft_over_mqtt" "$installed"

@@ -105,9 +105,8 @@ impl MemberCommand {
                 let members = change(&client, vec![MemberOperation::Remove(node.clone())]).await?;
                 if member.heard && context.format == output::Format::Text {
                     daemon::log::raw_line(&format!(
-                        "warning: {} was running, and may join again if it is restarted. To stop it for good under systemd, run `systemctl disable --now mqraft{}` there",
-                        member.name,
-                        if member.witness { "-witness" } else { "" }
+                        "warning: {} was running, and may join again if it is restarted, as systemd does by itself. To stop it for good, run `mqraft leave` there",
+                        member.name
                     ));
                 }
                 retire(&client, &node, &members).await?;
@@ -180,7 +179,11 @@ async fn replace(client: &Client, node: String, by: Option<String>) -> Result<Me
 }
 
 /// Takes a former member out of its services, unless a member of the same name remains.
-async fn retire(client: &Client, full_name: &str, members: &Members) -> Result<(), Failure> {
+pub(super) async fn retire(
+    client: &Client,
+    full_name: &str,
+    members: &Members,
+) -> Result<(), Failure> {
     let name = full_name
         .rsplit_once('#')
         .map_or(full_name, |(name, _)| name);
@@ -200,7 +203,10 @@ async fn retire(client: &Client, full_name: &str, members: &Members) -> Result<(
     })
 }
 
-async fn change(client: &Client, members: Vec<MemberOperation>) -> Result<Members, Failure> {
+pub(super) async fn change(
+    client: &Client,
+    members: Vec<MemberOperation>,
+) -> Result<Members, Failure> {
     let settings = None;
     Ok(client.change(Change { members, settings }).await?)
 }
@@ -244,7 +250,7 @@ fn is_called(who: &str, member: &Member) -> bool {
 }
 
 /// The name and node id, as in `gw-3#b03e41c7`.
-fn full_name(member: &Member) -> String {
+pub(super) fn full_name(member: &Member) -> String {
     format!("{}#{}", member.name, short_id(member))
 }
 

@@ -9,6 +9,7 @@ pub(crate) mod config;
 #[cfg(feature = "demo")]
 pub(crate) mod demo;
 pub(crate) mod doctor;
+pub(crate) mod forget;
 pub(crate) mod homeassistant;
 pub(crate) mod init;
 pub(crate) mod key;

@@ -1,8 +1,8 @@
 //! Questions to the person at the terminal.
 
-use std::io;
+use std::io::{self, IsTerminal};
 
-use daemon::exit::Failure;
+use daemon::exit::{Exit, Failure};
 
 /// Asks on stderr, and returns the answer without the spaces around it.
 pub(super) fn ask(question: &str) -> Result<String, Failure> {
@@ -24,5 +24,18 @@ pub(super) fn confirm(question: &str) -> Result<bool, Failure> {
             "n" | "no" => return Ok(false),
             _ => {}
         }
+    }
+}
+
+/// Fails unless the person types `yes`.
+pub(super) fn require_yes(question: &str) -> Result<(), Failure> {
+    if !io::stdin().is_terminal() {
+        return Err(Failure::usage(
+            "nothing was changed: there is no terminal to ask at. Confirm with --yes",
+        ));
+    }
+    match ask(&format!("{question} Type yes"))?.eq_ignore_ascii_case("yes") {
+        true => Ok(()),
+        false => Err(Failure::new(Exit::Negative, "nothing was changed")),
     }
 }

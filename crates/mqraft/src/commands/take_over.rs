@@ -1,14 +1,12 @@
 //! `mqraft take-over`.
 
-use std::io::{self, IsTerminal};
-
 use clap::Args;
 use daemon::exit::{Exit, Failure};
 use daemon::settings::ConnectionArgs;
 use raft_over_mqtt::admin::{NodeStatus, PairStatus};
 use serde_json::json;
 
-use super::question::ask;
+use super::question::require_yes;
 use crate::context::Context;
 use crate::output;
 use crate::status::statuses::ask_all;
@@ -38,8 +36,8 @@ impl TakeOver {
         };
         let pair = waiting(seen, client.pair_status(node))?;
         eprintln!("{}", warning(node, &pair));
-        if !self.yes && !is_confirmed(node)? {
-            return Err(Failure::new(Exit::Negative, "nothing was changed"));
+        if !self.yes {
+            require_yes(&format!("Let {node} go on alone?"))?;
         }
         client.take_over(seen).await?;
         output::answer(
@@ -85,14 +83,4 @@ fn warning(node: &str, pair: &PairStatus) -> String {
              missing on {node}, and services will start on the last files that {node} received. The newer data stays on {peer}."
         ),
     }
-}
-
-fn is_confirmed(node: &str) -> Result<bool, Failure> {
-    if !io::stdin().is_terminal() {
-        return Err(Failure::usage(
-            "nothing was changed: there is no terminal to ask at. Confirm with --yes",
-        ));
-    }
-    let answer = ask(&format!("Let {node} go on alone? Type yes"))?;
-    Ok(answer.eq_ignore_ascii_case("yes"))
 }

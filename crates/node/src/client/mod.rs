@@ -7,6 +7,7 @@
 //! broker, whereas `own_node.rs` adds a direct connection to it beside the brokers.
 
 mod engine;
+mod forget;
 mod nodes;
 mod own_node;
 mod relay;

@@ -23,7 +23,7 @@ const QUIET: Duration = Duration::from_millis(80);
 /// The brokers of a client, and an empty survey with its settings.
 #[derive(Clone, Debug)]
 pub(super) struct Surveyor {
-    mqtt: Mqtt,
+    pub(super) mqtt: Mqtt,
     empty: Arc<Mutex<Survey>>,
 }
 
@@ -37,7 +37,7 @@ impl Surveyor {
         self.empty().set_keys(ring);
     }
 
-    fn empty(&self) -> MutexGuard<'_, Survey> {
+    pub(super) fn empty(&self) -> MutexGuard<'_, Survey> {
         self.empty.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -83,7 +83,7 @@ impl Client {
     }
 }
 
-async fn read(broker: &Mqtt, survey: &mut Survey, deadline: Instant) -> Result<()> {
+pub(super) async fn read(broker: &Mqtt, survey: &mut Survey, deadline: Instant) -> Result<()> {
     let id = match &broker.client_id {
         Some(id) => id.0.clone(),
         None => format!("client-{:016x}", u64::from_be_bytes(random()?)),

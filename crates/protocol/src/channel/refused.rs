@@ -26,7 +26,7 @@ pub enum Refused {
     Status,
     /// A status without a valid tag: forged, or of a node with another key.
     #[error(
-        "status of a node with another cluster key, or forged: do all nodes have the same key file? If that node is gone for good, remove the status: mosquitto_pub -r -n -t TOPIC"
+        "status of a node with another cluster key, or forged: do all nodes have the same key file? If that node is gone for good, remove the status with `mqraft forget NODE`"
     )]
     Tag,
 }

@@ -37,6 +37,7 @@ struct Place {
 struct Seen {
     is_online: bool,
     was_stopped: bool,
+    is_starting: bool,
     signed: Signed,
 }
 
@@ -119,6 +120,7 @@ impl Survey {
         let seen = Seen {
             is_online: said.state == "online",
             was_stopped: said.role == STOPPED,
+            is_starting: said.role == "starting",
             signed,
         };
         Some(((Place { prefix, cluster }, node), seen))
@@ -133,6 +135,22 @@ impl Survey {
     /// Whether a node of this name of cluster is online, whatever its key.
     pub fn has_online_node(&self) -> bool {
         !self.own_nodes(|seen| seen.is_online).is_empty()
+    }
+
+    /// The nodes that have a status, whatever their keys, and whether it shows a member that is online.
+    pub fn members(&self) -> BTreeMap<Name, bool> {
+        let own = self
+            .nodes
+            .iter()
+            .filter(|((place, _), _)| *place == self.own);
+        own.map(|((_, node), seen)| (node.clone(), seen.is_online && !seen.is_starting))
+            .collect()
+    }
+
+    /// The retained topics of a node: its status, and its flag in a pair.
+    pub fn topics_of(&self, node: &Name) -> Option<[String; 2]> {
+        let topics = Topics::new(&self.own.prefix, &self.own.cluster).ok()?;
+        Some([topics.status(node), topics.flag(node)])
     }
 
     /// The nodes of the cluster that were stopped in good order.

@@ -38,6 +38,12 @@ pub async fn ask<T: DeserializeOwned>(file: &Path, query: &Query) -> Option<T> {
     control::receive(&mut node).await
 }
 
+/// Returns the process id of the node that runs with this file.
+pub async fn process(file: &Path) -> Option<i32> {
+    let node = control::connect(PURPOSE, Target::File(file)).await.pop()?;
+    node.peer_cred().ok()?.pid()
+}
+
 /// Answers until this process ends.
 pub(super) fn serve(setup: Arc<Setup>) -> io::Result<()> {
     let listener = control::listen(PURPOSE, &setup.file)?;

@@ -27,7 +27,7 @@ pub(super) fn verdict(finding: &AsTiebreaker) -> Verdict {
         ))
         .or("let no bridge bring in this cluster's topics, and connect both nodes to this broker itself"),
         AsTiebreaker::Local => said("the broker runs on this machine, and fails with it".to_owned())
-            .or(format!("if this is one of the two machines, {OTHER_WAY}")),
+            .or("if this is one of two machines and it dies, the other runs the services only after `mqraft take-over`"),
         AsTiebreaker::InOrder(rounds) => said(format!(
             "retained messages were stored and read in order, in {rounds} round(s)"
         )),

@@ -100,7 +100,7 @@ impl Key {
             false => Err(Failure::new(
                 Exit::Disk,
                 format!(
-                    "{} holds another cluster key than the invitation, and may be its only copy: move it away",
+                    "{} holds another cluster key than the invitation, and may be its only copy: move it away, as `mqraft leave --force` does",
                     path.display()
                 ),
             )),

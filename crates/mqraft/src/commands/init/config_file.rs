@@ -102,7 +102,9 @@ pub(super) fn text(layer: &Layer, config: &Path, key: &Key) -> Result<String, Fa
     );
     let failover = layer.failover.map(|span| quoted(&span.to_string()));
     file.set_or_show("failover", failover, "\"10s\"");
-    file.part("For two machines without a third: the broker decides which goes on, if it is one process on another machine.");
+    file.part(
+        "For two machines without a third: the broker decides which goes on, if it is one process.",
+    );
     file.set_or_show("tiebreaker", text(&layer.tiebreaker), "\"broker\"");
     file.about("Or a command that switches the other machine off.");
     file.set_or_show(

@@ -138,7 +138,6 @@ impl Examined {
             _ => return Some("there are several brokers"),
         }
         self.findings().find_map(|finding| match finding {
-            Finding::Tiebreaker(AsTiebreaker::Local) => Some("the broker runs on this machine"),
             Finding::Tiebreaker(AsTiebreaker::Bridged(_)) => Some(BRIDGED),
             Finding::Tiebreaker(AsTiebreaker::Clustered(_)) => Some("the broker is a cluster"),
             Finding::Tiebreaker(

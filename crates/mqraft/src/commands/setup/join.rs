@@ -6,7 +6,6 @@ use std::path::Path;
 use clap::Args;
 use daemon::exit::{Exit, Failure};
 use daemon::settings::{self, Layer};
-use host::escape::for_shell;
 use raft_over_mqtt::doctor::Finding;
 use raft_over_mqtt::error::DisconnectReason::{ConnectTimeout, Unreachable};
 
@@ -40,13 +39,17 @@ impl Join {
             dir,
             flags,
             section,
-            ..
+            yes,
+            install,
         } = self.shared;
         let flags = flags.layer().tidied();
+        let mut transcript = Transcript::new(context.format);
+        if dir.is_none() {
+            super::install::offer(install, !yes, &mut transcript)?;
+        }
         let machine = Machine::find(dir, self.witness)?;
         let existing = machine.existing(&flags, &section)?;
         let invitation = read_invitation()?;
-        let mut transcript = Transcript::new(context.format);
         let (layer, has_one_session) = match existing {
             Some(layer) => {
                 must_be_member(&machine, &layer, &invitation)?;
@@ -102,8 +105,9 @@ fn must_be_member(
         false => Err(Failure::new(
             Exit::Disk,
             format!(
-                "{} is for another cluster, or has another cluster key. To give that cluster up, stop this machine's node, and move its configuration, cluster key and data directory away",
-                machine.config.display()
+                "{} is for another cluster, or has another cluster key. If only the key has changed, copy cluster.key from the inviting machine, and restart the node. To give this machine's data up, run `{} --force`, and then this again",
+                machine.config.display(),
+                machine.in_dir("leave")
             ),
         )),
     }
@@ -145,6 +149,7 @@ async fn configure(
         return Err(name_taken(&layer));
     }
     must_find_cluster(
+        machine,
         &trial,
         layer.data_dir.as_deref(),
         machine.starts(&layer),
@@ -227,6 +232,7 @@ pub(super) fn name_taken(layer: &Layer) -> Failure {
 /// Fails if the cluster has another key, if the data directory holds another cluster, or if no node answers although
 /// this one is about to wait for its vote.
 async fn must_find_cluster(
+    machine: &Machine,
     layer: &Layer,
     data_dir: Option<&Path>,
     starts: bool,
@@ -249,6 +255,7 @@ async fn must_find_cluster(
         _ => {
             return foreign.map_or(Ok(()), |dir| {
                 Err(old_data(
+                    machine,
                     dir,
                     "another cluster, which could displace this one",
                 ))
@@ -270,6 +277,7 @@ async fn must_find_cluster(
     match foreign {
         _ if starts => Err(failure),
         Some(dir) => Err(old_data(
+            machine,
             dir,
             "a cluster, and no node is running that could confirm it to be this one",
         )),
@@ -277,13 +285,12 @@ async fn must_find_cluster(
     }
 }
 
-fn old_data(dir: &Path, what: &str) -> Failure {
-    let dir = dir.components().as_path().display().to_string();
-    let [from, to] = [dir.clone(), format!("{dir}.old")].map(|path| for_shell(&path).to_string());
+pub(super) fn old_data(machine: &Machine, dir: &Path, what: &str) -> Failure {
+    let (command, dir) = (machine.reset_command(dir), dir.display());
     Failure::new(
         Exit::Disk,
         format!(
-            "the data directory {dir} holds {what}. To join without that data, set it aside with `mv -T {from} {to}`, and run this again"
+            "the data directory {dir} holds {what}. To continue without that data, set it aside with `{command}`, and run this again"
         ),
     )
 }

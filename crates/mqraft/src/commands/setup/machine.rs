@@ -1,27 +1,34 @@
-//! This machine's part in `setup` and `join`: its configuration, its port and its unit.
+//! This machine's part in `setup`, `join` and `leave`: its configuration, its port and its unit.
 
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
+use std::time::Duration;
 
 use daemon::exit::{Exit, Failure};
+use daemon::service::config::query;
 use daemon::settings::places::{self, CONFIG};
 use daemon::settings::{self, Layer, unlisted};
 use raft_over_mqtt::__private::short_line;
+use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
+use super::install;
 use super::transcript::Transcript;
 use crate::commands::init::files::{self, Files};
 use crate::commands::init::paths::{cannot, for_shell};
 use crate::commands::init::section::SectionArgs;
 use crate::commands::init::service;
 
-/// Exists while systemd manages the machine.
-const SYSTEMD: &str = "/run/systemd/system";
+/// How long a node may take to stop, as in its unit.
+const STOP_TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Has a link for each unit that starts at boot.
 const ENABLED: &str = "/etc/systemd/system/multi-user.target.wants";
+
+/// A link that exists while the node's unit is running.
+const RUNNING: &str = "/run/systemd/units/invocation:mqraft.service";
 
 const NODE_UNIT: &str = "mqraft";
 const WITNESS_UNIT: &str = "mqraft-witness";
@@ -38,9 +45,8 @@ pub(super) struct Machine {
 
 impl Machine {
     pub(super) fn find(dir: Option<PathBuf>, is_witness: bool) -> Result<Machine, Failure> {
-        let has_unit = dir.is_none()
-            && Path::new(SYSTEMD).exists()
-            && service::reads(&places::machines_config());
+        let has_unit =
+            dir.is_none() && install::has_systemd() && service::reads(&places::machines_config());
         if has_unit && !places::is_root() {
             return Err(Failure::usage(
                 "only root can set up this machine: run the command with sudo, or add --dir DIR for a node that you start yourself",
@@ -79,9 +85,29 @@ impl Machine {
             .try_exists()
             .map_err(cannot("read", &self.config))?
         {
+            if self.has_unit && Path::new(RUNNING).is_symlink() {
+                return Err(Failure::new(
+                    Exit::Disk,
+                    "a node is still running here, although its configuration is gone: run `mqraft leave --force`, and then this again",
+                ));
+            }
             return Ok(None);
         }
         let old = settings::read_file(&self.config)?.tidied();
+        if let Some(key) = old
+            .cluster_key_file
+            .as_ref()
+            .filter(|key| key.try_exists().is_ok_and(|it| !it))
+        {
+            return Err(Failure::new(
+                Exit::Disk,
+                format!(
+                    "{} is missing: copy it from another machine, or start over with `{} --force`",
+                    key.display(),
+                    self.in_dir("leave")
+                ),
+            ));
+        }
         if section
             .name()
             .is_some_and(|name| old.services.iter().all(|it| it.name != name))
@@ -96,8 +122,9 @@ impl Machine {
             Some(name) => Err(Failure::new(
                 Exit::Disk,
                 format!(
-                    "this machine is set up already, with another `{name}`: change it in {}, and restart the node",
-                    self.config.display()
+                    "this machine is set up already, with another `{name}`: change it in {}, and restart the node. To start over, run `{}`",
+                    self.config.display(),
+                    self.in_dir("leave")
                 ),
             )),
         }
@@ -105,6 +132,7 @@ impl Machine {
 
     /// Keeps the configuration, and lets the unit read its files, which may be older than the package.
     pub(super) fn keep(&self, layer: &Layer, transcript: &mut Transcript) -> Result<(), Failure> {
+        self.admit_node()?;
         let named = named_files(layer)
             .into_iter()
             .filter_map(|(_, file)| file.as_ref());
@@ -118,6 +146,19 @@ impl Machine {
         transcript.say(format!(
             "kept {config} as it is: this machine is set up already"
         ))
+    }
+
+    /// Gives the directory the package's owner and mode, if it was deleted or belongs to root alone.
+    fn admit_node(&self) -> Result<(), Failure> {
+        use std::os::unix::fs::MetadataExt;
+        let is_wrong = self.dir.metadata().map_or(true, |it| {
+            it.uid() == 0 && (it.gid() == 0 || it.mode() & 0o077 != 0o050)
+        });
+        match self.has_unit && is_wrong && install::run(&["id", "mqraft"]).is_ok() {
+            true => install::run(&["install", "-d", "-g", "mqraft", "-m", "750", "/etc/mqraft"])
+                .map_err(|why| Failure::new(Exit::Disk, why)),
+            false => Ok(()),
+        }
     }
 
     /// Plans the files. The unit gets a copy of each file that it might be unable to read.
@@ -139,6 +180,7 @@ impl Machine {
         transcript: &mut Transcript,
     ) -> Result<(), Failure> {
         must_have_free_port(layer)?;
+        self.admit_node()?;
         files.write(layer, section)?;
         let id = layer.id.as_deref().unwrap_or_default();
         let mut lines = vec![format!(
@@ -171,28 +213,75 @@ impl Machine {
             ));
         }
         let unit = self.unit();
-        let mut systemctl = Command::new("systemctl");
-        let why = match systemctl
-            .args(["enable", "--now", unit])
-            .stdin(Stdio::null())
+        if let Err(why) = install::run(&["systemctl", "enable", "--now", unit]) {
+            let why = self.last_error().unwrap_or(why);
+            return Err(self.failure(
+                Exit::Stopped,
+                &format!("{unit}.service has not started ({why})"),
+            ));
+        }
+        transcript.say(format!("{unit}.service runs, and starts at each boot"))
+    }
+
+    /// The last line that the node has logged.
+    fn last_error(&self) -> Option<String> {
+        let unit = format!("_SYSTEMD_UNIT={}.service", self.unit());
+        let output = Command::new("journalctl")
+            .args(["-qn1", "-ocat", "--since=-1min", &unit])
             .output()
-        {
-            Ok(output) if output.status.success() => {
-                return transcript.say(format!("{unit}.service runs, and starts at each boot"));
-            }
-            Ok(output) => {
-                let said = String::from_utf8_lossy(&output.stderr);
-                let errors = said
-                    .lines()
-                    .find(|line| !line.starts_with("Created symlink"));
-                short_line(errors.unwrap_or_default(), 200)
-            }
-            Err(error) => format!("cannot run systemctl: {error}"),
+            .ok()?;
+        Some(short_line(&String::from_utf8_lossy(&output.stdout), 600))
+            .filter(|line| !line.is_empty())
+    }
+
+    /// Stops the node for good, whether systemd or a person has started it.
+    pub(super) async fn stop(&self) -> Result<(), Failure> {
+        let failure =
+            |why: String| Failure::new(Exit::Stopped, format!("the node has not stopped: {why}"));
+        if self.has_unit {
+            let line = ["systemctl", "disable", "--now", NODE_UNIT, WITNESS_UNIT];
+            // A client in this process has to keep its connection meanwhile.
+            let stopped = tokio::task::spawn_blocking(move || install::run(&line)).await;
+            stopped
+                .unwrap_or_else(|error| Err(error.to_string()))
+                .map_err(failure)?;
+        }
+        let Some(pid) = query::process(&self.config).await.and_then(Pid::from_raw) else {
+            return Ok(());
         };
-        Err(self.failure(
-            Exit::Stopped,
-            &format!("{unit}.service has not started ({why})"),
-        ))
+        kill_process(pid, Signal::TERM).map_err(|error| failure(error.to_string()))?;
+        let ended = async {
+            while query::process(&self.config).await.is_some() {
+                tokio::time::sleep(Duration::from_millis(100)).await;
+            }
+        };
+        tokio::time::timeout(STOP_TIMEOUT, ended)
+            .await
+            .map_err(|_| failure(format!("end the process {pid}, and run this again")))
+    }
+
+    /// A command line that takes this machine's `--dir`.
+    pub(super) fn in_dir(&self, name: &str) -> String {
+        match places::config_dir().as_ref() == Some(&self.dir) {
+            true => format!("mqraft {name}"),
+            false => format!(
+                "mqraft {name} --dir {}",
+                for_shell(&self.dir.display().to_string())
+            ),
+        }
+    }
+
+    /// The command that sets a data directory aside, on a machine that has no configuration.
+    pub(super) fn reset_command(&self, dir: &Path) -> String {
+        if self.has_unit && places::data_dir().is_ok_and(|default| default == dir) {
+            return "mqraft leave --force".to_owned();
+        }
+        let dir = dir.components().as_path().display().to_string();
+        format!(
+            "mv -T {} {}",
+            for_shell(&dir),
+            for_shell(&format!("{dir}.old"))
+        )
     }
 
     /// A failure of the node after its files were written.
@@ -249,7 +338,7 @@ impl Machine {
     }
 }
 
-fn named_files(layer: &Layer) -> [(&'static str, &Option<PathBuf>); 5] {
+pub(super) fn named_files(layer: &Layer) -> [(&'static str, &Option<PathBuf>); 5] {
     [
         ("password-file", &layer.password_file),
         ("ca", &layer.ca),
@@ -300,7 +389,7 @@ fn first_change(flags: &Layer, old: &Layer) -> Result<Option<&'static str>, Fail
         .find_map(|(name, differs)| differs.then_some(name)))
 }
 
-fn data_dir(layer: &Layer) -> PathBuf {
+pub(super) fn data_dir(layer: &Layer) -> PathBuf {
     let dir = layer
         .data_dir
         .clone()
@@ -344,9 +433,9 @@ fn meanings(layer: &Layer) -> impl Iterator<Item = String> {
                 port(address)
             )
         }),
-        layer.is_broker_tiebreaker().then(|| {
-            "tiebreaker: the broker, trusted to be a single process on another machine".to_owned()
-        }),
+        layer
+            .is_broker_tiebreaker()
+            .then(|| "tiebreaker: the broker, trusted to be a single process".to_owned()),
         layer.take_over_after.map(|time| {
             format!("take-over: after {time} alone; writes that only the other had are set aside")
         }),

@@ -75,7 +75,25 @@ async fn watch(client: &Client, layer: &Layer, is_witness: bool) -> Result<Joine
         };
         let verdict = facts.verdict(now_ms());
         state = verdict.to_string();
+        state.extend(
+            verdict
+                .problems
+                .iter()
+                .map(|problem| format!("; {problem}")),
+        );
         let Some(place) = Place::of(&id, &facts, layer, is_witness) else {
+            if facts.nodes.is_empty()
+                && !facts.not_formed.is_empty()
+                && started.elapsed() >= PATIENCE / 2
+            {
+                // No member is running that could take over meanwhile.
+                return Err(match layer.join {
+                    Some(true) => format!(
+                        "{state}; this machine only joins a cluster, so to start over, run `mqraft leave --force`"
+                    ),
+                    _ => state,
+                });
+            }
             last = None;
             continue;
         };

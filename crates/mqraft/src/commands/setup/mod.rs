@@ -1,36 +1,41 @@
 //! Implements `mqraft setup`, `invite` and `join`, which set up each machine with one command.
 //!
 //! `setup`, in this file, configures the first machine. `invite` prints what another machine needs
-//! (see `invitation.rs`), and `join` configures that machine from it.
+//! (see `invitation.rs`), and `join` configures that machine from it. `leave` undoes either.
 //!
 //! The commands reuse the checks of `mqraft doctor`, the files of `mqraft init` and the verdict of
 //! `mqraft status`. They check all that they can before writing a file, so a refused command
 //! changes nothing.
 
 mod broker;
+mod install;
 pub(crate) mod invitation;
 mod invite;
 mod join;
+mod leave;
 mod machine;
 mod membership;
 mod recommended;
 mod transcript;
 
+use std::io::{self, IsTerminal};
 use std::path::PathBuf;
 
 use clap::Args;
 use daemon::exit::{Exit, Failure};
 use daemon::settings::{self, InitFlags, Layer, places};
 use host::escape::for_shell;
-use raft_over_mqtt::doctor::Finding;
+use raft_over_mqtt::doctor::{AsTiebreaker, Finding};
 
 use super::init;
 use super::init::section::SectionArgs;
+use super::question::require_yes;
 use crate::context::Context;
 use broker::Examined;
 use invitation::{Invitation, Login};
 pub(crate) use invite::Invite;
 pub(crate) use join::Join;
+pub(crate) use leave::Leave;
 use machine::Machine;
 use transcript::Transcript;
 
@@ -41,6 +46,9 @@ pub(crate) struct Setup {
     /// URL of the MQTT broker, such as mqtt://broker.example
     #[arg(value_name = "BROKER", conflicts_with = "--broker")]
     url: Option<String>,
+    /// Confirms that all machines of an earlier cluster were wiped, and clears what the broker remembers of it.
+    #[arg(long)]
+    start_anew: bool,
     #[command(flatten)]
     shared: SharedArgs,
 }
@@ -48,9 +56,12 @@ pub(crate) struct Setup {
 /// The arguments of both `setup` and `join`.
 #[derive(Args)]
 struct SharedArgs {
-    /// Asks no question. For `setup`, it confirms that the broker is a single process on another machine.
+    /// Asks no question. For `setup`, it confirms that the broker is a single process.
     #[arg(short, long)]
     yes: bool,
+    /// Installs the program, the user `mqraft` and the systemd units, unless a package has done so.
+    #[arg(long, conflicts_with = "dir")]
+    install: bool,
     /// Writes the configuration to this directory, and starts nothing [default: /etc/mqraft for root, else
     /// ~/.config/mqraft]
     #[arg(long, value_name = "DIR")]
@@ -65,6 +76,7 @@ impl Setup {
     pub(crate) async fn run(self, context: &Context) -> Result<(), Failure> {
         let SharedArgs {
             yes,
+            install,
             dir,
             flags,
             section,
@@ -74,16 +86,36 @@ impl Setup {
             (flags.broker, flags.broker_from) = (Some(vec![url]), Some("BROKER".to_owned()));
         }
         let flags = flags.tidied();
-        let machine = Machine::find(dir, false)?;
         let mut transcript = Transcript::new(context.format);
+        if dir.is_none() {
+            install::offer(install, !yes, &mut transcript)?;
+        }
+        let machine = Machine::find(dir, false)?;
         let (layer, has_one_session) = match machine.existing(&flags, &section)? {
             Some(layer) => {
+                if self.start_anew {
+                    return Err(Failure::new(
+                        Exit::Disk,
+                        format!(
+                            "this machine is set up already: first run `{}`",
+                            machine.in_dir("leave")
+                        ),
+                    ));
+                }
                 machine.keep(&layer, &mut transcript)?;
                 let has_one_session = layer.one_session == Some(true);
                 (layer, has_one_session)
             }
             None => {
-                let examined = configure(&machine, flags, &section, yes, &mut transcript).await?;
+                let examined = configure(
+                    &machine,
+                    flags,
+                    &section,
+                    yes,
+                    self.start_anew,
+                    &mut transcript,
+                )
+                .await?;
                 (
                     settings::read_file(&machine.config)?,
                     examined.has(|it| matches!(it, Finding::OneSession)),
@@ -113,6 +145,7 @@ async fn configure(
     flags: Layer,
     section: &SectionArgs,
     yes: bool,
+    start_anew: bool,
     transcript: &mut Transcript,
 ) -> Result<Examined, Failure> {
     if flags.broker.is_none() {
@@ -133,7 +166,7 @@ async fn configure(
         trial.tiebreaker = Some("broker".to_owned());
     }
     // The examination writes below the cluster's topics, so it comes second.
-    must_be_first(&trial).await?;
+    must_be_first(machine, &trial, !yes, start_anew).await?;
     let examined = Examined::of(&trial, transcript).await?;
     examined.must_be_fit(&layer, transcript)?;
     if examined.has(|it| matches!(it, Finding::NameTaken)) {
@@ -146,8 +179,15 @@ async fn configure(
         if is_undecided && examined.why_no_tiebreaker().is_none() {
             examined.warn_of_tiebreaker(&trial, transcript)?;
         }
+        let is_local = examined.has(|it| matches!(it, Finding::Tiebreaker(AsTiebreaker::Local)));
+        let is_single =
+            examined.has(|it| matches!(it, Finding::Tiebreaker(AsTiebreaker::OneProcess(_))));
         let why_not = match examined.why_no_tiebreaker() {
             _ if !is_undecided => Some("you have turned it off"),
+            None if is_local && is_single => None,
+            None if is_local && !yes && !io::stdin().is_terminal() => Some(
+                "the broker does not say that it is a single process, which --yes would confirm",
+            ),
             None if yes || recommended::ask_for_tiebreaker(&layer)? => None,
             None => Some("you have answered no"),
             found => found,
@@ -169,35 +209,52 @@ async fn configure(
 
 /// Fails if the broker shows a cluster of this name with another key, as when `setup` is run on each machine, or
 /// again on one that has a new disk.
-async fn must_be_first(layer: &Layer) -> Result<(), Failure> {
+async fn must_be_first(
+    machine: &Machine,
+    layer: &Layer,
+    may_ask: bool,
+    start_anew: bool,
+) -> Result<(), Failure> {
     if layer.broker_count() == 0 {
         return Ok(());
     }
     let client = membership::connect(layer).await?;
     client.clone().close().await;
-    let survey = client.survey().await;
-    let others = Vec::from_iter(survey.with_other_key());
+    let (survey, cluster) = (client.survey().await, layer.cluster());
+    let online = survey.with_other_key().pop_first();
     let offline = survey
         .awaited_by(layer.id.as_deref().unwrap_or_default())
         .join(", ");
-    match others.first() {
-        None if offline.is_empty() => Ok(()),
-        None => Err(Failure::new(
-            Exit::Negative,
-            format!(
-                "this broker remembers a cluster called {}, whose data may still be on {offline}: switch that on, and run `mqraft invite` there and `mqraft join` here. For a separate cluster, add --cluster NAME. Only if all its machines were wiped, clear the broker's retained message, as with `mosquitto_pub -h BROKER -r -n -t {}`, and run this again",
-                layer.cluster(),
-                for_shell(&survey.leader_topic())
-            ),
-        )),
-        Some(node) => Err(Failure::new(
-            Exit::Negative,
-            format!(
-                "this broker already has a cluster called {}, with the node {node}: to add this machine, run `mqraft invite` there and `mqraft join` here. For a separate cluster, add --cluster NAME",
-                layer.cluster()
-            ),
-        )),
+    let found = match &online {
+        None if offline.is_empty() && !start_anew => return Ok(()),
+        None => format!(
+            "this broker remembers a cluster called {cluster}, whose data may still be on {offline}: switch that on, and"
+        ),
+        Some(node) => format!(
+            "this broker already has a cluster called {cluster}, with the node {node}: to add this machine,"
+        ),
+    };
+    let found = format!(
+        "{found} run `mqraft invite` there and `mqraft join` here. For a separate cluster, add --cluster NAME"
+    );
+    match start_anew {
+        true => {}
+        false if may_ask && online.is_none() && io::stdin().is_terminal() => {
+            eprintln!("{}", crate::status::report::fitted(&found));
+            require_yes("Start anew, because all its machines were wiped?")?;
+        }
+        false => {
+            return Err(Failure::new(
+                Exit::Negative,
+                format!("{found}. Only if all its machines were wiped, add --start-anew"),
+            ));
+        }
     }
+    let dir = machine::data_dir(layer);
+    if client.is_foreign_data_dir(&dir) {
+        return Err(join::old_data(machine, &dir, "an earlier cluster"));
+    }
+    Ok(client.forget(None).await?)
 }
 
 fn dashboard(machine: &Machine, layer: &Layer) -> String {

@@ -38,7 +38,7 @@ fn take_over_after(layer: &Layer) -> Span {
 pub(super) fn ask_for_tiebreaker(layer: &Layer) -> Result<bool, Failure> {
     if !io::stdin().is_terminal() {
         return Err(Failure::usage(
-            "there is no terminal to ask whether the broker is a single process on another machine: add --yes if it is, or --tiebreaker none",
+            "there is no terminal to ask whether the broker is a single process: add --yes if it is, or --tiebreaker none",
         ));
     }
     confirm(&format!(
@@ -48,9 +48,10 @@ If you answer yes, the broker decides. You then trust it to be neither
 clustered nor bridged, or else a service could run on both machines.
 A machine also takes over after {} without a sign of the other. Writes that
 only the other machine had are then set aside in a file.
+The broker may run on one of the two machines.
 If you answer no, you need a third machine to fail over.
 
-Is the broker a single process on another machine?",
+Is the broker a single process?",
         take_over_after(layer)
     ))
 }

@@ -50,13 +50,15 @@ fn each_machine_invites_the_next_and_the_third_is_a_witness() {
     let bench = Bench::start();
     let first = setup(
         &bench,
-        &format!("{} --cluster plant-a {}", bench.url(), machine("gw-1")),
+        &format!(
+            "{} --yes --cluster plant-a {}",
+            bench.url(),
+            machine("gw-1")
+        ),
     )
     .expect_exit(0);
-    first.assert_stdout_has(
-        "no tiebreaker, because the broker runs on this machine: you need a third machine",
-    );
-    read(&bench, "gw-1/mqraft.toml").assert_lacks("\ntiebreaker");
+    first.assert_stdout_has("the broker runs on this machine");
+    read(&bench, "gw-1/mqraft.toml").assert_contains("\ntiebreaker");
     let invitation = invite(&bench, "gw-1");
     assert!(invitation.starts_with("-----BEGIN") && first.stdout.ends_with(&invitation));
 
@@ -296,9 +298,50 @@ fn the_remains_of_another_cluster_stop_setup_and_join() {
     join(&bench, &first.stdout, second).expect_exit(0);
 
     node.kill();
-    let again = setup(
-        &bench,
-        &format!("{} --id gw-1 --dir new --data-dir new/data", bench.url()),
+    let again = format!(
+        "{} --yes --id gw-1 --dir new --data-dir new/data",
+        bench.url()
     );
-    again.expect_failure(1, "whose data may still be on gw-2");
+    setup(&bench, &again).expect_failure(1, "whose data may still be on gw-2");
+    let anew = setup(&bench, &format!("{again} --start-anew")).expect_exit(0);
+    start(&bench, &anew).expect_log("became leader");
+}
+
+#[test]
+fn machines_leave_one_by_one_and_the_broker_keeps_nothing_of_them() {
+    let bench = Bench::start();
+    let set_up = |id, flags| setup(&bench, &format!("{} {} {flags}", bench.url(), machine(id)));
+    let first = set_up("gw-1", "--yes").expect_exit(0);
+    let _first = start(&bench, &first);
+    bench.run_ok("put door shut --config gw-1/mqraft.toml");
+    let second = start(
+        &bench,
+        &join(&bench, &first.stdout, &machine("gw-2")).expect_exit(0),
+    );
+    second.expect_log("the tiebreaker is ready");
+    set_up("gw-3", "--start-anew").assert_stderr_has("is still running");
+    bench
+        .run("leave --dir gw-1")
+        .expect_failure(2, "Confirm with --yes");
+
+    bench.run_ok("leave --yes --dir gw-1");
+    bench
+        .run_ok("member list --config gw-2/mqraft.toml")
+        .stdout
+        .assert_lacks("gw-1");
+    bench
+        .run_ok("get door --config gw-2/mqraft.toml")
+        .assert_stdout_has("shut");
+    assert!(
+        bench.path("gw-1/.left-1/cluster.key").exists()
+            && bench.path("gw-1/data/.left-1/identity").exists()
+    );
+
+    bench
+        .run_ok("leave --yes --dir gw-2")
+        .assert_stdout_has("the cluster ends");
+    start(&bench, &set_up("gw-1", "").expect_exit(0)).expect_log("became leader");
+    bench
+        .run_ok("leave --yes --force --dir gw-1")
+        .assert_stdout_has(".left-2");
 }

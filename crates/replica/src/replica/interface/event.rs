@@ -120,7 +120,7 @@ pub enum Event {
 pub enum StopReason {
     /// Another process runs under its name.
     #[error(
-        "another process is running as {0}: give this node another --id, or stop the other one"
+        "another process is running as {0}: give this node another --id, or stop the other one. On a cloned disk, run `mqraft leave --force` and then `mqraft join --id NAME`"
     )]
     NameTaken(Name),
     /// The node was removed from the cluster.

@@ -114,7 +114,7 @@ impl Replica {
                 MemberOperation::Add { who, witness } => {
                     let Some((key, name)) = self.present(who)? else {
                         let why = format!(
-                            "{who} is not there: start it with the cluster's name and key, and without --voters"
+                            "{who} is not there: run `mqraft join` on that machine, or start it with the cluster's name and key, and without --voters"
                         );
                         return Ok(Err(why));
                     };

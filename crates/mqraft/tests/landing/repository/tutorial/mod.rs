@@ -271,8 +271,8 @@ fn setup_asks_only_what_it_cannot_find_out() {
     let declined = setup("gw-1", "declined", "--tiebreaker none").expect_exit(0);
     declined.assert_stdout_has("you need a third machine");
     // The address is none of loopback.
-    let local = setup("broker.example", "local", "--yes").expect_exit(0);
-    local.assert_stdout_has("no tiebreaker, because the broker runs on this machine");
+    let local = setup("broker.example", "local", "").expect_exit(0);
+    local.assert_stdout_has("tiebreaker: the broker, trusted");
 
     let bridge = "listener 1884\nallow_anonymous true\nconnection up\naddress 127.0.0.1:1883\ntopic doors/# both\n";
     site.bench.write("bridged.conf", bridge);

@@ -1,0 +1,143 @@
+#!/usr/bin/env python3
+"""Random sequences of setting up, joining, leaving, wiping and rebooting, on machines with systemd.
+
+The service must never run twice. Afterwards, the printed remedies must lead to a site in which all machines work.
+Needs root, systemd-container and Mosquitto.
+"""
+
+import argparse
+import os
+import random
+import re
+import subprocess
+import sys
+import tempfile
+from concurrent.futures import ThreadPoolExecutor
+
+import containers
+from containers import ROOT, within
+
+SERVICE = "flock -nE 9 /shared/lock sleep 4321; test $? != 9 || date >>/shared/twice"
+CONFIG, KEY, IDENTITY = "/etc/mqraft/mqraft.toml", "/etc/mqraft/cluster.key", "/var/lib/mqraft/identity"
+WIPES = [CONFIG, KEY, "/etc/mqraft", "/var/lib/mqraft", "/var/lib/mqraft/*", "/etc/mqraft /var/lib/mqraft"]
+REMEDY = re.compile(r"`(mqraft (?:leave --force|forget|take-over gw-\d))`|add (--start-anew)")
+
+
+def is_intact(machine):
+    return machine.holds(f"test -e {CONFIG} -a -e {KEY} -a -e {IDENTITY}")
+
+
+class Site:
+    def __init__(self, seed, program, group):
+        self.dice = random.Random(seed)
+        count = self.dice.choice([2, 2, 3])
+        self.machines, self.url = containers.create(program, group, count, self.dice.choice([99, 1, count]))
+
+    def enrol(self, machine, inviter=None, flags=""):
+        """Runs `join`, or without an inviter `setup`, and adds the service. Returns the error."""
+        if inviter:
+            error = machine.run("mqraft join --install", inviter.ask("mqraft invite").stdout)
+        else:
+            error = machine.run(f"mqraft setup {self.url} --install --yes --failover 10s --take-over-after 20s {flags}")
+        if not error and not machine.holds(f"grep -q '^.service.app' {CONFIG}"):
+            assert not machine.run(f"mqraft service add app --user pi -- sh -c '{SERVICE}'")
+        return error
+
+    def step(self):
+        machine, other = self.dice.sample(self.machines, 2)
+        match self.dice.choice(["setup", "join", "join", "leave", "leave", "wipe", "wipe", "reboot", "cut"]):
+            case "setup":
+                self.enrol(machine)
+            case "join":
+                self.enrol(machine, other)
+            case "leave":
+                machine.run("mqraft leave --yes")
+            case "wipe":
+                machine.run(f"systemctl stop mqraft; rm -rf {self.dice.choice(WIPES)}")
+            case kind:
+                machine.power_off() if kind == "reboot" else machine.cut_power()
+                machine.boot()
+
+    def enrol_with_remedies(self, machine, inviter):
+        flags = ""
+        for _ in range(4):
+            error = self.enrol(machine, inviter, flags)
+            if not error or not (remedies := REMEDY.findall(error)):
+                return
+            command, flag = remedies[-1]
+            print(f"remedy: {command}{flag}")
+            flags = flag or flags
+            if command:
+                machine.run(f"{command} --yes")
+
+    def works(self):
+        status = self.machines[0].ask("mqraft status --timeout 5s").stdout
+        row = re.search(r"^app +running .*", status, re.MULTILINE)
+        count = len(self.machines)
+        is_whole = row and row[0].count("gw-") == count and "(" not in row[0]
+        return is_whole and f"{count} of {count} voters online" in status and "survives: " in status
+
+    def repair(self):
+        """Continues from a machine with a leader, or else from one with all its files, as a person would."""
+        for _ in range(3):
+            first = max(self.machines, key=lambda it: (it.holds("mqraft leader --timeout 5s"), is_intact(it)))
+            self.enrol_with_remedies(first, None)
+            for machine in self.machines:
+                if machine is not first:
+                    self.enrol_with_remedies(machine, first)
+            if within(40, self.works):
+                return
+        raise AssertionError("the remedies do not lead to a working site")
+
+    def run(self):
+        first, *others = self.dice.sample(self.machines, len(self.machines))
+        try:
+            assert not self.enrol(first)
+            for machine in others[: self.dice.randint(1, 2)]:
+                assert not self.enrol(machine, first)
+            for _ in range(self.dice.randint(3, 6)):
+                self.step()
+            self.repair()
+            assert sum(it.holds("pgrep -fx 'sleep 4321'") for it in self.machines) == 1
+            assert not (ROOT / "shared/twice").exists(), "the service has run twice"
+        except Exception:
+            for machine in self.machines:
+                machine.run("cat /shared/twice; mqraft status; journalctl -u 'mqraft*' -n 120")
+            raise
+
+
+def run_apart(program, seed):
+    """Runs one sequence in its own namespaces, and returns whether it has passed."""
+    group = tempfile.mkdtemp(prefix="mqraft-", dir=subprocess.getoutput("findmnt -fno TARGET -t cgroup2"))
+    os.chmod(group, 0o755)
+    with tempfile.TemporaryDirectory() as folder:
+        apart = ["unshare", "--net", "--pid", "--fork", "--mount-proc", "--kill-child", "env", f"TMPDIR={folder}"]
+        own = [sys.executable, "-B", __file__, program, "--seed", str(seed), "--group", group]
+        done = subprocess.run([*apart, *own], capture_output=True, text=True, check=False)
+    within(10, lambda: subprocess.getstatusoutput(f"find {group} -depth -type d -delete")[0] == 0)
+    remedies = re.findall(r"^remedy: (.*)", done.stdout, re.MULTILINE)
+    result = f"FAILED\n{done.stdout}{done.stderr}" if done.returncode else f"ok, with the remedies {remedies}"
+    print(f"seed {seed}: {result}", flush=True)
+    return done.returncode == 0
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("program")
+    parser.add_argument("--seed", type=int, default=0, help="the first seed")
+    parser.add_argument("--count", type=int, default=50)
+    parser.add_argument("--lanes", type=int, default=6, help="how many sequences run at once")
+    parser.add_argument("--group", help=argparse.SUPPRESS)
+    options = parser.parse_args()
+    if options.group:
+        Site(options.seed, options.program, options.group).run()
+        return
+    with ThreadPoolExecutor(options.lanes) as pool:
+        seeds = range(options.seed, options.seed + options.count)
+        passed = sum(pool.map(lambda seed: run_apart(options.program, seed), seeds))
+    print(f"{passed} of {options.count} sequences passed")
+    sys.exit(passed < options.count)
+
+
+if __name__ == "__main__":
+    main()
