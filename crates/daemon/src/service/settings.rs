@@ -90,6 +90,7 @@ impl Settings {
     pub(super) fn open_files(&self, timing: Timing) -> Result<Option<SyncedDir>, Failure> {
         let open = |mut settings: raft_over_mqtt::service::SyncSettings| {
             settings.is_warm = self.kind.on_promote.is_some() && !self.kind.is_outside();
+            settings.asks_for_choice = self.is_child_of_node;
             SyncedDir::open(settings, &self.name, &self.node, timing.ttl)
         };
         self.resources.sync_settings().map(open).transpose().map_err(|error| {

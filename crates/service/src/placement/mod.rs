@@ -290,7 +290,10 @@ impl Placement {
         );
         self.set_condition(
             Source::NewerFiles,
-            report.is_left_behind.then_some(LEFT_BEHIND),
+            report
+                .is_left_behind
+                .then_some(LEFT_BEHIND)
+                .or(report.obstacle.as_deref().filter(|_| report.awaits_choice)),
         );
         self.files = Some(report);
     }

@@ -32,6 +32,7 @@ const CODE_PATHS: [&str; 8] = [
 pub(crate) fn find(settings: &Settings, of_units: &[String]) -> Vec<Hazard> {
     let found = [
         ambiguous_sync_dir(settings),
+        nested_sync_dir(settings),
         docker_client(settings),
         unsafe_root(settings, of_units),
     ];
@@ -66,6 +67,34 @@ fn ambiguous_sync_dir(settings: &Settings) -> Option<Hazard> {
         kind: HazardKind::Misleading,
         key: Some("sync-dir".to_owned()),
         why,
+        example: None,
+    })
+}
+
+/// The outer service's move would roll the inner one's files back.
+fn nested_sync_dir(settings: &Settings) -> Option<Hazard> {
+    let (own, files) = (
+        settings.resources.directory()?,
+        settings.resources.sync_settings()?,
+    );
+    let is_copied = |dir: &Path| {
+        dir.strip_prefix(&own).is_ok_and(|below| {
+            dir != own && !below.ancestors().any(|it| files.leaves_out(it, true))
+        })
+    };
+    let all = sync_dirs(
+        settings,
+        settings.resolver.as_ref()?.account.section_in.as_deref(),
+    );
+    let (other, _) = all
+        .iter()
+        .find(|(name, dir)| *name != settings.name && is_copied(dir))?;
+    Some(Hazard {
+        kind: HazardKind::Misleading,
+        key: Some("sync-dir".to_owned()),
+        why: format!(
+            "`sync-dir` contains that of service {other:?}, whose files a move would replace: separate them, or name it in `sync-exclude`"
+        ),
         example: None,
     })
 }

@@ -26,6 +26,9 @@ pub(super) const PROOF: &[u8] = b".mqraft/generation";
 /// An empty file by which an operator says that the directory counts as it is.
 pub(super) const KEEP: &[u8] = b".mqraft/keep";
 
+/// Present once a new standby had no other files than the copy, or an operator has chosen the copy.
+pub(super) const FOLLOWS: &[u8] = b".mqraft/follows";
+
 /// Present on a standby whose files are older than the service's.
 pub(super) const OUTDATED: &[u8] = b".mqraft/outdated";
 

@@ -21,6 +21,7 @@
 
 mod anchor;
 mod blocking;
+mod choice;
 mod chunks;
 mod copier;
 mod custodian;
@@ -41,6 +42,7 @@ mod synced;
 mod tests;
 mod upload;
 
+pub use choice::choose_files;
 pub use exclude::ExcludePattern;
 pub use shadow::{Pause, Program};
 pub use stored::{StoredFile, StoredFileKind, StoredFiles};

@@ -8,7 +8,7 @@ use super::anchor::{create, mount_of, read_proof};
 use super::custodian::Versioned;
 use super::download::Outline;
 use super::exclude::{parse_all, without_excluded};
-use super::listing::{KEEP, OUTDATED, Root, STORED, UNSAVED};
+use super::listing::{FOLLOWS, KEEP, OUTDATED, Root, STORED, UNSAVED};
 use super::plan::{Needs, Plan};
 use super::shadow::Shadow;
 use crate::error::{Error, Result};
@@ -16,7 +16,9 @@ use crate::error::{Error, Result};
 /// The cluster's part of the evidence.
 pub(super) struct Records {
     pub(super) machine: String,
+    pub(super) service: String,
     pub(super) accepts_stale: bool,
+    pub(super) asks_for_choice: bool,
     pub(super) copy: Option<Outline>,
     pub(super) custody: Versioned<Custody>,
     /// The service's patterns.
@@ -52,6 +54,8 @@ pub(super) struct Survey {
     /// The copy counts, although it had fallen behind this directory.
     pub(super) has_unsaved: bool,
     pub(super) is_left_behind: bool,
+    /// An operator has chosen this directory's files in place of the copy.
+    pub(super) is_chosen: bool,
     pub(super) shortfall: Option<&'static str>,
     pub(super) changes_hands: bool,
     pub(super) copied_ms: Option<u64>,
@@ -68,6 +72,7 @@ struct Marks {
     proof: Option<Proof>,
     is_unsaved: bool,
     is_vouched_for: bool,
+    needs_choice: bool,
     stored_ns: Option<u64>,
 }
 
@@ -85,6 +90,7 @@ impl Survey {
             proof: read_proof(&root),
             is_unsaved: root.stamp(UNSAVED).is_some(),
             is_vouched_for: root.stamp(KEEP).is_some(),
+            needs_choice: records.asks_for_choice && super::choice::needs_choice(&root),
             stored_ns: root.stamp(STORED).map(|it| it.modified_ns),
         };
         let manifest = shadow.survey(&root)?;
@@ -114,6 +120,7 @@ impl Survey {
             marker_ns: marks.marker_ns,
             is_unsaved: marks.is_unsaved,
             is_vouched_for: marks.is_vouched_for,
+            needs_choice: marks.needs_choice,
             is_outdated: root.stamp(OUTDATED).is_some(),
             proof: marks.proof.clone(),
             mount: mount_of(&root, shadow.id),
@@ -137,6 +144,10 @@ impl Survey {
             // A disk that cannot be written shows in `check`.
             let _ = create(&root, OUTDATED);
         }
+        if marks.needs_choice && wanted.has_files() && !evidence.differs() {
+            // The copy will change, and a restore may be interrupted. Neither makes these a user's files.
+            let _ = create(&root, FOLLOWS);
+        }
         let has_moved = evidence
             .custody
             .is_some_and(|it| it.machine != records.machine);
@@ -146,6 +157,7 @@ impl Survey {
         }
         Ok(Survey {
             is_left_behind: evidence.is_left_behind(),
+            is_chosen: evidence.has_rival_files() && marks.is_vouched_for,
             shortfall: evidence.shortfall(),
             needs: match takeover {
                 Ok(Takeover::Keep) | Err(_) => Needs::default(),
@@ -173,6 +185,11 @@ impl Survey {
         match &self.takeover {
             // Placement knows that, and hears sooner of its end.
             Err(Wait::Elsewhere(_)) => self.needs.check(&root),
+            Err(wait @ Wait::Choice) => Err(Error::Refused(format!(
+                "{wait}: on {}, choose with `mqraft service files {} --use own` or `--use copy`",
+                self.records.machine,
+                service::for_shell(&self.records.service)
+            ))),
             Err(wait) => Err(Error::Refused(wait.to_string())),
             Ok(takeover) if shadow.is_warm && *takeover != Takeover::Keep => {
                 self.plan(&root, shadow, *takeover)?.needs().check(&root)

@@ -37,6 +37,8 @@ pub struct Local {
     pub is_outdated: bool,
     /// An operator has said that its files count as they are.
     pub is_vouched_for: bool,
+    /// Its files were there before the service, and only an operator may give them up.
+    pub needs_choice: bool,
     /// `None` unless this version has run the service in it.
     pub proof: Option<Proof>,
     /// The present boot and mount, as in [`Proof::mount`].
@@ -62,7 +64,7 @@ pub enum Takeover {
     SetAside,
 }
 
-/// Why a machine may not start the program while the copy is behind.
+/// Why a machine may not start the program.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Wait {
     /// This other machine has the newest files.
@@ -73,12 +75,15 @@ pub enum Wait {
     Outdated,
     /// It has the newest files, but a power cut seems to have emptied this one.
     Emptied(Vec<u8>),
+    /// It has a user's files, and the service has started with others.
+    Choice,
 }
 
 impl fmt::Display for Wait {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Wait::Elsewhere(machine) => write!(f, "only {machine} has the newest files"),
+            Wait::Choice => f.write_str("its sync-dir has other files than the service"),
             Wait::Unproven => f.write_str(
                 "its directory is not the one that had the newest files: mount or put back that one, or create .mqraft/keep in this one to use it as it is",
             ),
@@ -118,6 +123,13 @@ impl Evidence<'_> {
         if self.local.is_vouched_for && self.own_custody().is_some() {
             return Ok(Takeover::Keep);
         }
+        if self.has_rival_files() {
+            return self
+                .local
+                .is_vouched_for
+                .then_some(Takeover::Keep)
+                .ok_or(Wait::Choice);
+        }
         let is_unknown = self.copy.is_none() && self.custody.is_none();
         if is_unknown
             && self.local.is_outdated
@@ -152,13 +164,29 @@ impl Evidence<'_> {
         self.local.manifest.has_files() && self.copy.is_none_or(differs)
     }
 
+    /// Whether the directory has a user's files, although only other machines have run the service.
+    pub fn has_rival_files(&self) -> bool {
+        let writers = self.copy.into_iter().flat_map(|(head, _)| head.writers());
+        let ran_on: Vec<&str> = writers
+            .map(|it| &*it.machine)
+            .chain(self.custody.map(|it| &*it.machine))
+            .collect();
+        self.local.needs_choice
+            && !self.accepts_stale
+            && !ran_on.is_empty()
+            && !ran_on.contains(&self.machine)
+            && self.differs()
+    }
+
     /// Whether another machine has run the service since, and has other files. The directory remembers that, because
     /// the cluster forgets it when the service is renamed or removed.
     pub fn is_outdated(&self) -> bool {
         let ran_elsewhere = self
             .valid_custody()
             .is_some_and(|it| it.machine != self.machine);
-        ran_elsewhere && self.takeover() != Ok(Takeover::Keep) && self.differs()
+        ran_elsewhere
+            && !matches!(self.takeover(), Ok(Takeover::Keep) | Err(Wait::Choice))
+            && self.differs()
     }
 
     /// Whether this directory has stored a copy that the cluster no longer knows, as after a take-over by time.

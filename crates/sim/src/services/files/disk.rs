@@ -110,6 +110,7 @@ impl Disk {
             marker_ns: content.marker_ns,
             is_unsaved: content.is_unsaved,
             is_vouched_for: false,
+            needs_choice: false,
             proof: content.proof.clone(),
             mount: self.mount(),
             sent_ns: Vec::new(),

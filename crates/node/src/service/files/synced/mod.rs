@@ -49,6 +49,9 @@ pub struct SyncSettings {
     pub accepts_stale: bool,
     /// Whether the program also runs on standbys and may keep its files open. They are then restored in place.
     pub is_warm: bool,
+    /// Whether files that a new machine already has wait for `mqraft service files --use`, instead of being set aside.
+    #[doc(hidden)]
+    pub asks_for_choice: bool,
 }
 
 impl SyncSettings {
@@ -60,6 +63,7 @@ impl SyncSettings {
             age: Duration::from_secs(5),
             accepts_stale: false,
             is_warm: false,
+            asks_for_choice: false,
         }
     }
 
@@ -232,6 +236,8 @@ impl SyncedDir {
             let revision = custody.revision.min(read.revision);
             return Ok(Arc::new(Records {
                 machine,
+                service: self.service.clone(),
+                asks_for_choice: self.settings.asks_for_choice,
                 accepts_stale: self.settings.accepts_stale,
                 copy,
                 custody,

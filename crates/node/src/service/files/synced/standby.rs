@@ -175,6 +175,7 @@ impl SyncedDir {
             report.record.is_ahead = survey.is_ahead;
             report.record.has_unsaved = survey.has_unsaved;
             report.is_left_behind = survey.is_left_behind;
+            report.awaits_choice = survey.takeover == Err(service::files::Wait::Choice);
             (report.lacks_copy, report.copied_ms) = (survey.copied_ms.is_none(), survey.copied_ms);
         });
         self.report_disk().await;

@@ -67,7 +67,7 @@ impl SyncedDir {
             .records
             .copy
             .as_ref()
-            .filter(|_| takeover != Takeover::Keep);
+            .filter(|_| takeover != Takeover::Keep || survey.is_chosen);
         let writer = restored.map(|_| Writer {
             taken_ns: wall_ns(),
             digest: Some(survey.wanted.digest()),
