@@ -1,6 +1,6 @@
 // Draws what the server says of the cluster: leader, problems, nodes, timeline, and holders of locks.
 
-import { ago, bytes, clock, find, list, make, number, write } from "./dom.js";
+import { ago, bytes, clock, find, list, make, number, prose, write } from "./dom.js";
 
 /** So many nodes are drawn at first, and so many more each time that more are asked for. */
 const PAGE = 12;
@@ -52,7 +52,7 @@ function drawVerdict({ cluster, isLive, unknown }) {
   const level = isLive ? cluster.level : "unknown";
   const word = { ok: "OK: ", degraded: "Degraded: ", down: "Down: " }[level];
   const text = !isLive ? `Unknown: ${unknown}` : word ? word + cluster.text : capitalised(cluster.text);
-  write(find("#verdict"), text).dataset.level = level;
+  write(find("#verdict"), text.replace(/`([^`]+)`/g, "$1")).dataset.level = level;
   find("#health").dataset.level = level;
   const survives = isLive && cluster.survives;
   write(find("#survives"), survives ? capitalised(survives) : "").hidden = !survives;
@@ -68,7 +68,7 @@ export function drawTitle(leader, { cluster }) {
 export function drawProblems({ problems = [], isLive }) {
   find("#problems").hidden = !isLive || problems.length === 0;
   list(find("#problems ul"), problems, (problem) => problem.text, (problem) => {
-    const item = make("li", {}, make("strong", {}, problem.text), problem.remedy ? `: ${problem.remedy}` : null);
+    const item = make("li", {}, make("strong", {}, ...prose(problem.text)), ...prose(problem.remedy ? `: ${problem.remedy}` : ""));
     if (problem.command) {
       const copy = make("button", { type: "button", class: "small" }, "Copy");
       copy.onclick = () => navigator.clipboard?.writeText(problem.command).then(() => write(copy, "Copied"));

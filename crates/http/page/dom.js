@@ -13,6 +13,9 @@ export function make(tag, properties = {}, ...children) {
   return element;
 }
 
+/** A message as children of an element, with the parts in backticks as code. */
+export const prose = (text) => text.split(/`([^`]+)`/).map((part, place) => (place % 2 ? make("code", {}, part) : part));
+
 /** Changes a text only where it differs, so that screen readers say what is new. */
 export function write(element, text) {
   if (element.textContent !== text) element.textContent = text;

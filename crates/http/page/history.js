@@ -1,11 +1,17 @@
 // The history of a service: a strip of where it ran, and its events.
 
-import { ago, clock, list, make, write } from "./dom.js";
+import { ago, clock, list, make, prose, write } from "./dom.js";
 import { request } from "./server.js";
 
 /** The strip goes back to the first event, within these limits. */
 const SHORTEST = 60_000;
 const LONGEST = 7 * 86_400_000;
+
+/** A broken program is tried again within this time. */
+const SERIES_GAP = 60_000;
+
+/** The lane of a crash loop. The history does not record which machine had its turn when. */
+const IN_TURN = "failing in turn";
 
 const LEVELS = { failed: "error", "standby-lost": "warn", paused: "warn", "standby-back": "good", "drill-passed": "good", "drill-failed": "warn" };
 const ORDERLY = ["moved", "stopped", "drained", "failback", "shut-down", "stepped-down"];
@@ -13,14 +19,34 @@ const ORDERLY = ["moved", "stopped", "drained", "failback", "shut-down", "steppe
 /** By service: its elements, which outlast the tile so that they stay open, and what was read. */
 const histories = new Map();
 
-/** The history of a service as an element. It reads the events again when they have changed. */
-export function historyOf(service) {
+/** The history of a service as an element. It reads the events again when they have changed, and then calls `onRead`. */
+export function historyOf(service, onRead) {
   if (!histories.has(service.name)) histories.set(service.name, begin());
   const history = histories.get(service.name);
-  history.service = service;
+  Object.assign(history, { service, onRead });
   if (history.revision !== service.history_revision) read(history);
   draw(history);
   return history.element;
+}
+
+/** The present series of failures of a service that does not work: { since, count, output }. */
+export function failureOf(service) {
+  const last = service.fault && series(histories.get(service.name).events).at(-1);
+  const isPresent = last && last.to > (service.since_ms ?? Date.now()) - SERIES_GAP;
+  return isPresent ? { since: last.from, count: last.count, output: last.output } : null;
+}
+
+/** Joins failures that follow each other closely, on whichever machine: { from, to, count, output, machines }. */
+function series(events) {
+  const all = [];
+  for (const event of events.filter(({ kind }) => kind === "failed").sort((one, other) => one.at_ms - other.at_ms)) {
+    if (!(event.at_ms < all.at(-1)?.to + SERIES_GAP)) all.push({ from: event.at_ms, to: 0, count: 0, machines: new Set() });
+    const last = all.at(-1);
+    last.count += event.count;
+    last.machines.add(event.machine);
+    if (event.last_ms >= last.to) Object.assign(last, { to: event.last_ms, output: event.output ?? [] });
+  }
+  return all;
 }
 
 /** Forgets the services that are gone. */
@@ -46,8 +72,7 @@ async function read(history) {
   // After a failure, the next drawing tries again.
   if (!answer) return;
   Object.assign(history, { events: answer.history, revision });
-  if (history.service.history_revision !== revision) read(history);
-  draw(history);
+  history.onRead();
 }
 
 function draw(history) {
@@ -68,7 +93,7 @@ function drawEvent(event) {
   if (count > 1) facts.push(`${count} times, last at ${clock(last)}`);
   if (down !== undefined) facts.push(`${event.down_is_bound ? "up to " : ""}${duration(down)} of downtime`);
   return make("li", { "data-level": level(event) },
-    make("span", { class: "what" }, text[0].toUpperCase() + text.slice(1)), make("span", { class: "when" }, facts.join(" · ")),
+    make("span", { class: "what" }, ...prose(text[0].toUpperCase() + text.slice(1))), make("span", { class: "when" }, facts.join(" · ")),
     event.output ? make("pre", { class: "output" }, event.output.join("\n")) : null);
 }
 
@@ -95,19 +120,27 @@ function drawStrip({ events, service, strip, lanes, from }) {
   const span = Math.min(LONGEST, Math.max(SHORTEST, now - Math.min(...events.map((event) => event.at_ms))));
   const percent = (at) => Math.max(0, 100 - (100 * (now - at)) / span);
   const isShown = ({ to }) => to >= now - span;
-  const ran = stays(events, service.machine, now).filter(isShown);
+  const loops = series(events).filter(({ machines, count }) => machines.size > 1 && count > 2);
+  if (loops.length && failureOf(service)?.since === loops.at(-1).from) loops.at(-1).to = now;
+  const outsideLoops = (spans) => loops.reduce((rest, loop) => rest.flatMap((it) => [
+    ...(it.from < loop.from ? [{ ...it, to: Math.min(it.to, loop.from) }] : []),
+    ...(it.to > loop.to ? [{ ...it, from: Math.max(it.from, loop.to) }] : []),
+  ]), spans);
+  const ran = outsideLoops(stays(events, service.machine, now)).filter(isShown);
   // A failure is marked once, on the machine that had it.
   const isMarked = (event, place) => event.reason === "failed" || (event.from && events[place - 1]?.kind === "stopped");
-  const failures = events.filter((event, place) => level(event) === "error" && !isMarked(event, place))
-    .map((event) => ({ machine: event.from ?? event.machine, from: event.at_ms, to: event.last_ms })).filter(isShown);
-  const bar = (kind) => ({ machine, from, to }) => {
-    const title = `${kind === "ran" ? "On" : "Failure on"} ${machine}, ${clock(from)}${to > from ? ` to ${clock(to)}` : ""}`;
+  const marks = events.filter((event, place) => level(event) === "error" && !isMarked(event, place))
+    .map((event) => ({ machine: event.from ?? event.machine, from: event.at_ms, to: event.last_ms }));
+  const failures = [...outsideLoops(marks), ...loops.map((loop) => ({ ...loop, machine: IN_TURN }))].filter(isShown);
+  const bar = (kind) => ({ machine, machines = [machine], from, to }) => {
+    const title = `${kind === "ran" ? "On" : "Failure on"} ${[...machines].join(" and ")}, ${clock(from)}${to > from ? ` to ${clock(to)}` : ""}`;
     const element = make("i", { class: kind, title });
     element.style.left = `min(${percent(from)}%, 100% - 3px)`;
     element.style.width = `${percent(to) - percent(from)}%`;
     return element;
   };
-  const machines = [...new Set([...ran, ...failures, ...service.standbys].map((it) => it.machine))].sort();
+  const machines = [...new Set([...ran, ...marks.filter(isShown), ...service.standbys].map((it) => it.machine))].sort();
+  if (loops.some(isShown)) machines.push(IN_TURN);
   const on = (machine) => (it) => it.machine === machine;
   lanes.replaceChildren(...machines.flatMap((machine) => [
     make("span", { title: machine }, machine),

@@ -1,8 +1,8 @@
 // The services: where each runs, how it is, and the button that moves it.
 
 import { ask } from "./ask.js";
-import { ago, clock, find, list, make, write } from "./dom.js";
-import { duration, historyOf, keepHistories } from "./history.js";
+import { ago, clock, find, list, make, prose, write } from "./dom.js";
+import { duration, failureOf, historyOf, keepHistories } from "./history.js";
 import { canTake, drawOrders } from "./orders.js";
 import { request } from "./server.js";
 
@@ -15,7 +15,7 @@ const moves = new Map();
 const ADVICE = {
   down: "It starts as soon as one of its machines is ready.",
   stopped: "An operator has stopped it. To run it again: mqraft service start",
-  blocked: "Mend the cause, then: mqraft service start",
+  blocked: "Fix the cause, then: mqraft service start",
 };
 
 export function drawServices(view) {
@@ -32,10 +32,12 @@ export function drawServices(view) {
   services.forEach((service, place) => {
     if (unknown) return;
     const tile = parent.children[place];
-    const history = historyOf(service);
+    const history = historyOf(service, () => drawServices(view));
     if (history.parentNode !== tile) find("dl", tile).after(history);
-    const since = find(".since", tile);
-    if (since) write(since, `for ${ago(service.since_ms)}, since ${clock(service.since_ms)}`);
+    const [since, failure] = [find(".since", tile), failureOf(service)];
+    const began = failure?.since ?? service.since_ms;
+    if (since) write(since, `for ${ago(began)}, since ${clock(began)}${failure?.count > 1 ? `, ${failure.count} failures` : ""}`);
+    write(find(".last-error", tile), failure?.output.join("\n") ?? "").hidden = !failure?.output.length;
     const copied = find(".copied", tile);
     if (copied) write(copied, `last change copied ${ago(service.copied_ms)} ago`);
     const [level, text] = outcome(service) ?? ["", ""];
@@ -64,11 +66,12 @@ function drawService(service, view) {
   tile.append(place);
   if (service.since_ms !== null) tile.append(make("p", { class: "since quiet" }));
   tile.append(make("p", { class: "outcome", role: "status" }));
-  if (service.why) tile.append(make("p", { class: "why" }, service.why));
+  if (service.why) tile.append(make("p", { class: "why" }, ...prose(service.why)));
+  tile.append(make("pre", { class: "last-error" }));
   // The first problem of a service that should work and does not is its state, which the badge shows.
   const problems = service.problems.slice(service.works || state === "stopped" ? 0 : 1);
-  for (const problem of problems) tile.append(make("p", { class: "why" }, `It ${problem}`));
-  for (const note of fileNotes(service)) tile.append(make("p", { class: "advice" }, note));
+  for (const problem of problems) tile.append(make("p", { class: "why" }, ...prose(`It ${problem}`)));
+  for (const note of fileNotes(service)) tile.append(make("p", { class: "advice" }, ...prose(note)));
   const advice = service.is_paused && machine !== null ? "After the maintenance: mqraft service resume" : ADVICE[state];
   if (advice) tile.append(make("p", { class: "advice" }, advice));
   tile.append(drawFacts(service));
@@ -96,7 +99,7 @@ function fileNotes({ name, files_behind: behind, files_warnings: warnings = [], 
 function drawFacts({ addresses = [], copied_ms: hasCopy, standbys, target, last_move: move, drill }) {
   const items = standbys.map(({ machine, state, why, last_ran_ms: ran }) => make("li", { "data-state": state },
     make("span", { class: "name" }, machine), " ", make("span", { class: "state" }, state),
-    why ? make("span", { class: "quiet" }, `: ${why}`) : null,
+    why ? make("span", { class: "quiet" }, ...prose(`: ${why}`)) : null,
     make("span", { class: "ran quiet" }, ran === undefined ? "no run on record" : `last ran it at ${clock(ran)}`)));
   const facts = [];
   if (addresses.length) facts.push([addresses.length > 1 ? "Addresses" : "Address", make("span", { class: "addresses" }, addresses.join(", "))]);
@@ -104,7 +107,7 @@ function drawFacts({ addresses = [], copied_ms: hasCopy, standbys, target, last_
   facts.push(["Standbys", items.length ? make("ul", { class: "standbys" }, ...items) : "none"]);
   if (move) {
     const where = move.from === move.to ? `started again on ${move.to}` : `${move.from} → ${move.to}`;
-    facts.push(["Last move", `${where} at ${clock(move.at_ms)}: ${move.text}`]);
+    facts.push(["Last move", make("span", {}, ...prose(`${where} at ${clock(move.at_ms)}: ${move.text}`))]);
   }
   if (drill) facts.push(["Drill", drawDrill(drill)]);
   if (target) facts.push(["Prefers", `${target}, by an operator's move`]);

@@ -208,3 +208,22 @@ fn an_operator_drills_a_service() {
     browser.await_text(".drill", "site-b: ", PATIENCE);
     assert_eq!(browser.text(".service .machine"), "on site-a");
 }
+
+#[test]
+fn a_crash_loop_has_one_lane_and_shows_its_error() {
+    let Some(browser) = Browser::start() else {
+        return;
+    };
+    let bench = Bench::start();
+    let _node = operators_page(&bench, &browser);
+    bench.write("crash", "echo '<b>no port' >&2; exit 1");
+    let _sites = ["site-a", "site-b"].map(|site| offer(&bench, "meter", site, "sh crash"));
+    browser.await_text(".lanes", "failing in turn", PATIENCE);
+    browser.await_text(".service .since", "failures", PATIENCE);
+    browser.await_text(".last-error", "<b>no port", PATIENCE);
+    assert_eq!(
+        browser.run("return document.querySelectorAll('.lane .failure').length"),
+        1
+    );
+    assert!(!browser.text("body").contains('`'));
+}
