@@ -41,6 +41,9 @@ const RELEASE: Duration = Duration::from_secs(15);
 /// How long an examination may take. systemd, a container engine or a disk may hang.
 const EXAMINATION: Duration = Duration::from_secs(15);
 
+/// How long a stop waits for a launcher that has not started yet.
+const GREETING: Duration = Duration::from_secs(1);
+
 const OWN_SESSION: &str = "--own-session";
 
 /// The variable with the node's unit, for a child that runs in another.
@@ -263,8 +266,8 @@ fn command(
 /// The `mqraft run` of a service.
 enum Running {
     Own(Child, Channel),
-    /// The connection to its launcher.
-    Delegated(UnixStream),
+    /// The connection to its launcher, and whether that has greeted.
+    Delegated(UnixStream, bool),
 }
 
 impl Running {
@@ -276,7 +279,7 @@ impl Running {
         if service.is_delegated && service.barred.is_none() {
             return launcher::connect(&request(service, setup, socket))
                 .await
-                .map(Running::Delegated);
+                .map(|launcher| Running::Delegated(launcher, false));
         }
         let barred = service.barred.as_ref().map(|why| format!("--barred={why}"));
         let (channel, stdin) = Channel::open(env_file(service, setup))?;
@@ -309,7 +312,7 @@ impl Running {
     async fn tell(&mut self, notice: &Notice) -> io::Result<()> {
         match self {
             Running::Own(_, channel) => channel.tell(notice).await,
-            Running::Delegated(launcher) => notice::send(launcher, notice).await,
+            Running::Delegated(launcher, _) => notice::send(launcher, notice).await,
         }
     }
 
@@ -320,8 +323,10 @@ impl Running {
                 .wait()
                 .await
                 .map_or_else(|error| error.to_string(), |status| status.to_string()),
-            Running::Delegated(launcher) => {
-                while launcher.read_u8().await.is_ok() {}
+            Running::Delegated(launcher, has_greeted) => {
+                while launcher.read_u8().await.is_ok() {
+                    *has_greeted = true;
+                }
                 "see `journalctl -u 'mqraft-service*'`".to_owned()
             }
         }
@@ -335,7 +340,13 @@ impl Running {
                     let _ = kill_process(pid, Signal::CONT);
                 }
             }
-            Running::Delegated(launcher) => drop(launcher.shutdown().await),
+            Running::Delegated(launcher, has_greeted) => {
+                let _ = launcher.shutdown().await;
+                // systemd starts no launcher while it is stopping the node. A later one fails to greet, and ends.
+                if !*has_greeted && timeout(GREETING, launcher.read_u8()).await.is_err() {
+                    return;
+                }
+            }
         }
         let (name, limit) = (service.name.as_str(), service.stopping_time + RELEASE);
         if timeout(limit, self.ended()).await.is_err() {

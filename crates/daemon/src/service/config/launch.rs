@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use host::procfs;
 use raft_over_mqtt::presence::Name;
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::UnixStream;
 use tokio::net::unix::UCred;
 use tokio::sync::mpsc;
@@ -46,6 +46,10 @@ pub async fn launch() -> Result<(), Failure> {
             Err(failure) => Report::of_lack(failure.message),
         };
         return notice::send(&mut writer, &report).await.map_err(broken);
+    }
+    if writer.write_u8(b'\n').await.is_err() {
+        // The node has stopped meanwhile.
+        return Ok(());
     }
     crate::log::name_service(&request.service);
     crate::systemd::status(&format!("service {}", request.service));
