@@ -66,6 +66,7 @@ pub use drill::{DrillLeg, DrillRecord, DrillState, DrillStatus};
 pub use health::{CheckRules, Finding, Pulse, Tally, Verdict, short_line};
 pub use history::{
     EventKind, HistoryHead, MAX_EVENTS, Note, ServiceEvent, history_of, read_event, read_history,
+    without_colours,
 };
 pub use interface::{Grant, Input, Output, Repeat, Rules};
 pub use machine::Machine;

@@ -35,3 +35,79 @@ pub(crate) fn name_of(stream: &File) -> Option<String> {
     let stream = stream.metadata().ok()?;
     Some(format!("{}:{}", stream.dev(), stream.ino()))
 }
+
+/// Returns a warning if the journal has dropped lines of the unit that wrote these entries, or of the `node`'s.
+///
+/// journald reports a loss only with the unit's next line after the limit has ended. So this first writes a line in the
+/// unit's name, which only root can do, and looks whether it arrives.
+pub async fn loss(matches: &[String], node: Option<i32>) -> Option<String> {
+    let mut words = vec!["journalctl", "-qbn1", "-ocat", "--output-fields=_PID"];
+    words.extend(matches.iter().map(String::as_str));
+    let writer = output(&words)
+        .await
+        .and_then(|pid| pid.trim().parse().ok())
+        .filter(|pid| *pid > 1);
+    let (pid, unit) = writer.into_iter().chain(node).find_map(|pid: i32| {
+        let groups = std::fs::read_to_string(format!("/proc/{pid}/cgroup")).ok()?;
+        Some((
+            pid,
+            groups
+                .split(['/', '\n'])
+                .rfind(|it| it.ends_with(".service"))?
+                .to_owned(),
+        ))
+    })?;
+    let probe = format!(
+        "checking that the journal takes lines ({})",
+        std::process::id()
+    );
+    let arrived = async {
+        crate::settings::places::is_root().then_some(())?;
+        output(&[
+            "logger",
+            "--socket-errors=on",
+            &format!("--id={pid}"),
+            "-pinfo",
+            "-tmqraft-probe",
+            &probe,
+        ])
+        .await?;
+        output(&["journalctl", "--sync"]).await?;
+        Some(
+            output(&["journalctl", "-qbn9", "-ocat", "-tmqraft-probe"])
+                .await?
+                .contains(&probe),
+        )
+    };
+    let when = match arrived.await {
+        Some(false) => "just now".to_owned(),
+        _ => {
+            let reports = output(&["journalctl", "-qbn99", "-oshort-iso", SUPPRESSED]).await?;
+            format!(
+                "before {}",
+                reports
+                    .lines()
+                    .rfind(|it| it.ends_with(&unit))?
+                    .split(' ')
+                    .next()?
+            )
+        }
+    };
+    Some(format!(
+        "warning: the journal has dropped lines of {unit} {when}, because they came too fast: raise RateLimitBurst in journald.conf. A service with a `user` has a limit of its own"
+    ))
+}
+
+/// Matches journald's reports of dropped lines.
+const SUPPRESSED: &str = "MESSAGE_ID=a596d6fe7bfa4994828e72309e95d61e";
+
+async fn output(words: &[&str]) -> Option<String> {
+    let done = tokio::process::Command::new(words[0])
+        .args(&words[1..])
+        .output()
+        .await
+        .ok()?;
+    done.status
+        .success()
+        .then(|| String::from_utf8_lossy(&done.stdout).into_owned())
+}

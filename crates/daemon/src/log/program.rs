@@ -44,7 +44,8 @@ pub(crate) fn sink() -> io::Result<impl FnMut(&[u8]) + Send + 'static> {
         match is_terminal {
             true => queue::write_line(
                 &mut stderr,
-                escape::lines(&String::from_utf8_lossy(bytes)).as_bytes(),
+                escape::lines(&service::without_colours(&String::from_utf8_lossy(bytes)))
+                    .as_bytes(),
             ),
             false => queue::write_line(&mut stderr, bytes),
         }

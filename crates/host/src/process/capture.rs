@@ -3,6 +3,7 @@
 //! A thread of its own does the copying. So a flood or a reader that hangs holds up the program, as it would without
 //! mqraft, and never the renewal of a claim.
 
+use std::collections::VecDeque;
 use std::io::{self, PipeReader, Read, Write};
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
@@ -11,8 +12,8 @@ use std::time::Duration;
 
 use rustix::event::{PollFd, PollFlags, poll};
 
-/// How much of the end of stderr is kept, in bytes.
-const TAIL: usize = 4096;
+/// How much of the end of stderr is kept, in bytes. Java's longest stack traces have 1,024 lines.
+const TAIL: usize = 128 * 1024;
 
 /// Reading pauses while this many bytes are waiting to be forwarded.
 const MOST_WAITING: usize = 256 * 1024;
@@ -33,7 +34,7 @@ pub struct Capture {
 struct Pipes {
     readers: Arc<Vec<PipeReader>>,
     waiting: Vec<u8>,
-    tail: Vec<u8>,
+    tail: VecDeque<u8>,
 }
 
 impl Capture {
@@ -49,7 +50,7 @@ impl Capture {
         let pipes = Arc::new(Mutex::new(Pipes {
             readers: Arc::clone(&readers),
             waiting: Vec::new(),
-            tail: Vec::new(),
+            tail: VecDeque::new(),
         }));
         let ((wake, woken), (ending, ended), shared) =
             (UnixStream::pair()?, mpsc::channel(), Arc::clone(&pipes));
@@ -81,7 +82,7 @@ impl Capture {
 
     /// The end of all that was written to stderr since the last call, also if it has not been passed on yet.
     pub fn take_tail(&self) -> String {
-        let tail = std::mem::take(&mut read(&self.pipes).tail);
+        let tail = Vec::from(std::mem::take(&mut read(&self.pipes).tail));
         let _ = (&self.wake).write(&[0]);
         // A line that has lost its beginning may have a part of a secret, which would not be recognised.
         let first_end = tail.iter().position(|byte| *byte == b'\n');
@@ -133,7 +134,7 @@ fn read(pipes: &Mutex<Pipes>) -> MutexGuard<'_, Pipes> {
         let count = reader.read(&mut waiting[start..]).unwrap_or(0);
         waiting.truncate(start + count);
         if at == 0 {
-            tail.extend_from_slice(&waiting[start + count.saturating_sub(TAIL)..]);
+            tail.extend(&waiting[start + count.saturating_sub(TAIL)..]);
             tail.drain(..tail.len().saturating_sub(TAIL));
         }
     }

@@ -112,7 +112,22 @@ impl LogsArgs {
             );
             return Err(Failure::new(Exit::Negative, why));
         }
-        show_tool(context, &self.journalctl(units)).await
+        let matches = self.journal_matches(units);
+        let node = match file {
+            Some(file) => query::process(file).await,
+            None => None,
+        };
+        let loss = journal::loss(&matches, node).await;
+        let warn = || loss.iter().for_each(|text| log::raw_line(&printable(text)));
+        let mut words = Vec::from(
+            ["journalctl", "--no-pager", "--all", "--output=short-iso"].map(str::to_owned),
+        );
+        words.push(format!("--lines={}", self.lines));
+        words.extend(self.follow.then(|| "--follow".to_owned()));
+        self.follow.then(warn);
+        let shown = show_tool(context, &[words, matches].concat()).await;
+        (!self.follow).then(warn);
+        shown
     }
 
     async fn ask_node(&self, file: &Path, from: u64) -> Option<Piece> {
@@ -151,15 +166,11 @@ impl LogsArgs {
         }
     }
 
-    fn journalctl(&self, units: &[String]) -> Vec<String> {
-        let own = ["journalctl", "--no-pager", "--all", "--output=short-iso"];
-        let mut words = Vec::from(own.map(str::to_owned));
-        words.push(format!("--lines={}", self.lines));
-        words.extend(self.follow.then(|| "--follow".to_owned()));
-        words.push(format!(
+    fn journal_matches(&self, units: &[String]) -> Vec<String> {
+        let mut words = vec![format!(
             "SYSLOG_IDENTIFIER={}",
             journal::identifier(&self.name)
-        ));
+        )];
         for unit in units
             .iter()
             .cloned()
@@ -250,7 +261,7 @@ async fn show_tool(context: &Context, words: &[String]) -> Result<(), Failure> {
 fn print(context: &Context, line: &str) -> Result<(), Failure> {
     output::answer(
         context.format,
-        || escape::lines(line).into_owned(),
+        || escape::lines(&service::without_colours(line)).into_owned(),
         || json!({ "line": line }),
     )
 }

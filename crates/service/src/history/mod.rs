@@ -25,6 +25,7 @@ use crate::record::{MoveReason, ServiceKey};
 pub use event::{EventKind, ServiceEvent};
 pub(crate) use event::{down_in_words, millis};
 pub(crate) use output::last_lines;
+pub use output::without_colours;
 
 mod event;
 mod output;
