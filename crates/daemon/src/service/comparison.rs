@@ -5,15 +5,21 @@ use std::time::Duration;
 
 use service::Definition;
 
+use super::args::account::AccountArgs;
 use super::args::keys;
 use super::settings::Settings;
 
 impl Settings {
     /// Adds the definition and the resources to the candidacy.
-    pub(crate) fn described(mut self, may_differ: &[String]) -> Settings {
+    pub(crate) fn described(mut self, account: &AccountArgs, may_differ: &[String]) -> Settings {
         let mut definition = Definition::default();
         for key in keys::compared().filter(|key| !may_differ.iter().any(|it| it == key)) {
-            definition.set(key, &self.values_of(key), &self.node);
+            match account.values_of(key) {
+                None => definition.set(key, &self.values_of(key), &self.node),
+                Some(values) if self.is_child_of_node => definition.set(key, &values, &self.node),
+                // A plain `mqraft run` has the user and the variables of its caller.
+                Some(_) => {}
+            }
         }
         let resources = self.used_resources();
         if let Some(candidacy) = &mut self.candidacy {
@@ -86,5 +92,22 @@ impl Settings {
             _ => None,
         };
         value.into_iter().collect()
+    }
+}
+
+impl AccountArgs {
+    /// Only the names of variables are compared. `PATH` may differ like any path.
+    fn values_of(&self, key: &str) -> Option<Vec<String>> {
+        Some(match key {
+            "user" => Vec::from_iter(self.user.clone()),
+            "env" => self
+                .env
+                .iter()
+                .map(|(name, _)| name.clone())
+                .filter(|name| name != "PATH")
+                .collect(),
+            "env-file" => self.env_file.iter().map(|_| String::new()).collect(),
+            _ => return None,
+        })
     }
 }

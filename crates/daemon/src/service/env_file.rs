@@ -117,6 +117,11 @@ fn parse(text: &str) -> Result<Contents, String> {
                 "line {number}: the # and the text after it are part of the value of {name}: put the value in quotes, with or without them"
             ));
         }
+        if seems_to_have_reference(line) {
+            contents.warnings.push(format!(
+                "line {number}: the $ in the value of {name} is not expanded: write the value out, or put it in single quotes if the $ belongs to it"
+            ));
+        }
         contents.variables.push((name, value));
     }
     Ok(contents)
@@ -126,6 +131,17 @@ fn parse(text: &str) -> Result<Contents, String> {
 fn seems_to_have_comment(line: &str) -> bool {
     let (_, value) = line.split_once('=').unwrap_or_default();
     !value.trim_start().starts_with(['"', '\'']) && (value.contains(" #") || value.contains("\t#"))
+}
+
+/// Shells, dotenv and Compose expand `$NAME` and `${NAME}` outside single quotes. systemd and Docker do not, nor do we.
+fn seems_to_have_reference(line: &str) -> bool {
+    let (_, value) = line.split_once('=').unwrap_or_default();
+    let is_reference = |(at, _): (usize, &str)| {
+        !value[..at].ends_with('\\')
+            && value[at + 1..]
+                .starts_with(|it: char| it.is_ascii_alphabetic() || "{(_".contains(it))
+    };
+    !value.trim_start().starts_with('\'') && value.match_indices('$').any(is_reference)
 }
 
 fn assignment(line: &str) -> Result<(String, String), String> {
@@ -167,6 +183,19 @@ mod tests {
             ["line 1:", "line 4:"]
         );
         assert!(!warnings[0].contains("secret"));
+    }
+
+    #[test]
+    fn a_reference_to_another_variable_is_warned_of() {
+        for (line, count) in [
+            ("A=$B", 1),
+            ("A=\"x${B}\"", 1),
+            ("A='$B'", 0),
+            ("A=5$", 0),
+            ("A=\"\\$B\"", 0),
+        ] {
+            assert_eq!(parse(line).unwrap().warnings.len(), count, "{line}");
+        }
     }
 
     #[test]

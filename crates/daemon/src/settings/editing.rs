@@ -1,4 +1,6 @@
 //! Changes of one section in the text of a configuration file. All other bytes stay, comments included.
+//!
+//! `toml_edit` would change Windows line ends, so this works on the spans that the parser reports.
 
 use std::ops::Range;
 
@@ -24,6 +26,7 @@ pub fn set(
     path: &[&str],
     value: Option<&str>,
 ) -> Result<String, String> {
+    let text = &*with_own_lines(text, service);
     let items = items(text, service)?;
     let is_below = |item: &&Item| {
         item.path.len() >= path.len() && item.path.iter().zip(path).all(|(a, b)| a == b)
@@ -47,6 +50,7 @@ pub fn has_own_lines(text: &str, service: &str, key: &str) -> bool {
 
 /// The text without the section, and without the comments between its keys.
 pub fn remove(text: &str, service: &str) -> Result<String, String> {
+    let text = &*with_own_lines(text, service);
     let mut spans: Vec<Range<usize>> = Vec::new();
     for item in items(text, service)? {
         let lines = item.lines(text);
@@ -71,6 +75,59 @@ pub fn remove(text: &str, service: &str) -> Result<String, String> {
         text.replace_range(span.start - empty_line.map_or(0, str::len)..span.end, "");
     }
     Ok(text)
+}
+
+/// The line end that a text uses.
+pub fn line_end(text: &str) -> &'static str {
+    if text.contains("\r\n") { "\r\n" } else { "\n" }
+}
+
+/// TOML knows no line that ends with a carriage return alone.
+pub fn with_toml_line_ends(text: &str) -> String {
+    Vec::from_iter(text.split("\r\n").map(|part| part.replace('\r', "\n"))).join("\r\n")
+}
+
+/// Rewrites a section that is an inline table, or lies in one, with a line for each key.
+fn with_own_lines(text: &str, service: &str) -> String {
+    let unfold = |text: &str, path: &[&str]| {
+        let top = DeTable::parse(text).ok()?;
+        let (last, above) = path.split_last()?;
+        let table = above.iter().try_fold(top.get_ref(), |table, name| {
+            table.get(*name)?.get_ref().as_table()
+        })?;
+        let (name, value) = table.iter().find(|(name, _)| name.get_ref() == last)?;
+        let mut items = Vec::new();
+        for (name, inner) in value
+            .get_ref()
+            .as_table()
+            .filter(|_| text[value.span()].starts_with('{'))?
+        {
+            collect(text, vec![name.get_ref().to_string()], 0, inner, &mut items);
+        }
+        items.sort_by_key(|item| item.value.start);
+        let start = text[..name.span().start].rfind('\n').map_or(0, |at| at + 1);
+        let lines = items.into_iter().map(|item| {
+            let keys = Vec::from_iter(item.path.iter().map(|it| key(it))).join(".");
+            format!(
+                "{}.{keys} = {}",
+                &text[start..name.span().end],
+                &text[item.value]
+            )
+        });
+        Some(
+            [
+                &text[..start],
+                &Vec::from_iter(lines).join(line_end(text)),
+                &text[value.span().end..],
+            ]
+            .concat(),
+        )
+    };
+    [&[SERVICE][..], &[SERVICE, service]]
+        .iter()
+        .fold(text.to_owned(), |text, path| {
+            unfold(&text, path).unwrap_or(text)
+        })
 }
 
 /// A key of TOML, in quotes if it needs them.
@@ -104,7 +161,7 @@ fn insert(text: &str, items: &[Item], path: &[&str], value: &str) -> Result<Stri
     } else {
         &text[lines.start..last.key_start]
     };
-    let end = if text.contains("\r\n") { "\r\n" } else { "\n" };
+    let end = line_end(text);
     let (before, after) = text.split_at(lines.end);
     let missing_end = if before.ends_with('\n') { "" } else { end };
     Ok(format!(
@@ -133,13 +190,7 @@ fn items(text: &str, service: &str) -> Result<Vec<Item>, String> {
     let mut items = Vec::new();
     collect(text, Vec::new(), name.span().start, section, &mut items);
     items.sort_by_key(|item| item.value.start);
-    match items
-        .iter()
-        .any(|item| item.path.is_empty() && !item.is_header)
-    {
-        true => Err(BY_HAND.to_owned()),
-        false => Ok(items),
-    }
+    Ok(items)
 }
 
 fn collect(
@@ -258,7 +309,17 @@ mod tests {
         );
         assert_eq!(
             remove("[service]\nb = { c = 1 }", "b"),
-            Err(BY_HAND.to_owned())
+            Ok("[service]\n".to_owned())
+        );
+        assert_eq!(
+            set(
+                "service = { b = { c = 1, env.A = 'x' } } # why\n",
+                "b",
+                &["d"],
+                Some("2")
+            )
+            .as_deref(),
+            Ok("service.b.c = 1\nservice.b.d = 2\nservice.b.env.A = 'x' # why\n")
         );
     }
 }

@@ -111,9 +111,7 @@ impl File {
 
     /// An error has the line's number but not its text, which may hold a secret.
     fn parse(text: &str) -> Result<File, String> {
-        // TOML knows no line that ends with a carriage return alone.
-        let lines = text.split("\r\n").map(|part| part.replace('\r', "\n"));
-        let text = &lines.collect::<Vec<_>>().join("\r\n");
+        let text = &super::editing::with_toml_line_ends(text);
         if DeTable::parse(text).is_ok() {
             return File::parse_whole(text);
         }

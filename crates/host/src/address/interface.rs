@@ -67,7 +67,10 @@ impl Network {
         }
         let chosen = match &address.interface {
             Some(name) => self.named(name).ok_or_else(|| {
-                format!("there is no interface {name}: connect it, or name another")
+                match nix::net::if_::if_nametoindex(name.as_str()) {
+                    Ok(_) => format!("{name} is a tunnel, on which an address cannot be announced: name another interface"),
+                    Err(_) => format!("there is no interface {name}: connect it, or name another"),
+                }
             }),
             None => self.choose(address).ok_or_else(|| {
                 format!("no interface is in its network: name one, as in {address}@eth0")

@@ -18,9 +18,11 @@ pub(crate) mod leader;
 pub(crate) mod member;
 pub(crate) mod node;
 pub(crate) mod nodes;
+mod prompt;
 mod question;
 pub(crate) mod service;
 mod service_add;
+mod service_choice;
 mod service_drill;
 mod service_file;
 #[cfg(unix)]

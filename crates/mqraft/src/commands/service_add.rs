@@ -6,11 +6,14 @@ use std::sync::LazyLock;
 use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
 use daemon::exit::{Exit, Failure};
 use daemon::service::config::{self, Definition};
-use daemon::settings::Layer;
+use daemon::settings::{Layer, places};
+use raft_over_mqtt::__private::input;
 use serde_json::json;
 
 use super::init::paths::for_shell;
 use super::init::section::text_of;
+use super::prompt::{self, SearchPath};
+use super::service_choice;
 use super::service_file::{ConfigFile, with_next};
 use crate::context::Context;
 use crate::output;
@@ -101,17 +104,25 @@ impl AddArgs {
     pub(crate) async fn run(mut self, context: &Context) -> Result<(), Failure> {
         self.must_be_unambiguous()?;
         self.keep_directory();
+        self.keep_search_path();
         let file = ConfigFile::open(context)?;
         let (path, section) = (&file.path, text_of(&self.name, &self.keys.0, &self.command));
         self.must_fit(&file, &section)?;
         must_not_take_broker_address(&file, &self.keys.0)?;
-        let line_end = if file.text.ends_with('\n') { "" } else { "\n" };
-        let text = format!("{}{line_end}\n{section}", file.text);
-        let applied = file.apply(&text, true, "the service is not added").await?;
-        let (notes, next) = (
-            [applied.lines, Vec::from_iter(self.shared_account())].concat(),
-            self.for_other_machines(),
-        );
+        let applied = file
+            .apply(
+                &file.with_section(&section),
+                true,
+                "the service is not added",
+            )
+            .await;
+        let applied = applied.map_err(|failure| self.with_user_remedy(failure))?;
+        let (mut notes, next) = (applied.lines, self.command_line(|key| key != PRIORITY));
+        notes.extend(self.surroundings(&file).await);
+        notes.extend(self.shared_account());
+        if applied.is_reloaded {
+            notes.extend(service_choice::warning(context, &self.name).await);
+        }
         let text = || {
             let mut lines = vec![format!("added to {}:", path.display())];
             lines.extend(section.lines().map(|line| format!("  {line}")));
@@ -127,17 +138,71 @@ impl AddArgs {
         found.map(|(_, value)| value.as_str())
     }
 
-    /// Tells the operator of a program that can read the node's secrets.
-    fn shared_account(&self) -> Option<String> {
-        let has_own = ["user", "unit", "container"]
-            .iter()
-            .any(|key| self.value(key).is_some());
-        (!has_own && !self.command.is_empty()).then(|| {
-            format!(
-                "note: without `user`, the program shares the node's account, and can read the cluster key and the broker's login; to prevent that: mqraft service set {} user=NAME",
-                for_shell(&self.name)
-            )
+    fn lacks_user(&self) -> bool {
+        !self.command.is_empty()
+            && ["user", "unit", "container"]
+                .iter()
+                .all(|key| self.value(key).is_none())
+    }
+
+    fn likely_user(&self) -> Option<String> {
+        let paths = || {
+            self.value("directory")
+                .into_iter()
+                .chain(self.command.iter().map(String::as_str))
+        };
+        prompt::user(paths()).or_else(|| {
+            paths()
+                .any(|path| Path::new(path).starts_with("/root"))
+                .then(|| "root".to_owned())
         })
+    }
+
+    /// Adds the command with a user, since the node's account often cannot read a person's files.
+    fn with_user_remedy(&mut self, mut failure: Failure) -> Failure {
+        if let Some(user) = self
+            .likely_user()
+            .filter(|_| self.lacks_user() && places::is_root())
+        {
+            self.keys.0.insert(0, ("user".to_owned(), user.clone()));
+            failure.message += &format!(
+                "\nTo give it the rights of {user}:\n  {}",
+                self.command_line(|_| true)
+            );
+        }
+        failure
+    }
+
+    /// Says how the node runs the program.
+    async fn surroundings(&self, file: &ConfigFile) -> Vec<String> {
+        let Some(node) = file.settings().ok().filter(|_| !self.command.is_empty()) else {
+            return Vec::new();
+        };
+        let mut values = config::values_of(&node, &file.path, &self.name).await;
+        values
+            .retain(|(key, _)| ["user", "directory", "program", "sandbox"].contains(&key.as_str()));
+        values.push((
+            "variables".to_owned(),
+            "none of this shell's, unless `env` or `env-file` sets them".to_owned(),
+        ));
+        values
+            .iter()
+            .map(|(key, value)| format!("  {key:9}  {value}"))
+            .collect()
+    }
+
+    /// Tells the operator of a program that has the node's rights.
+    fn shared_account(&self) -> Option<String> {
+        let user = self
+            .likely_user()
+            .map_or("NAME".to_owned(), |user| for_shell(&user));
+        let mut remedy = format!("mqraft service set {} user={user}", for_shell(&self.name));
+        if let Some(dir) = self.value("sync-dir") {
+            remedy = format!("chown -R {user}: {} && {remedy}", for_shell(dir));
+        }
+        self.lacks_user().then(|| format!(
+            "note: without `user`, the program shares the node's account, so it may be unable to write your files, and can read the cluster key and the broker's login; to prevent that: {remedy}"
+        ))
     }
 
     /// A relative `--sync-dir` could mean a folder here, or one in `--directory`.
@@ -148,20 +213,36 @@ impl AddArgs {
         }
     }
 
-    /// A command that names a file of the present directory runs there, as it would at the prompt.
+    /// A command that uses the present directory runs there, as it would at the prompt.
     fn keep_directory(&mut self) {
-        let is_here = |(at, word): (usize, &String)| {
-            let path = Path::new(word);
-            (at > 0 || word.contains('/')) && path.is_relative() && path.is_file()
-        };
-        let has_directory = self.value("directory").is_some();
-        if !has_directory
-            && self.command.iter().enumerate().any(is_here)
+        if self.value("directory").is_none()
             && let Ok(here) = std::env::current_dir()
+            && prompt::needs_directory(&self.command, &here)
         {
             self.keys
                 .0
                 .push(("directory".to_owned(), here.display().to_string()));
+        }
+    }
+
+    fn keep_search_path(&mut self) {
+        let sets_path = |text: &str| {
+            text.lines().any(|it| {
+                it.trim_start()
+                    .trim_start_matches("export ")
+                    .starts_with("PATH=")
+            })
+        };
+        let has_own = self.keys.0.iter().any(|(key, value)| match key.as_str() {
+            "env" => sets_path(value),
+            "env-file" => {
+                Path::new(value).is_file()
+                    && input::read_text(value.as_ref()).is_ok_and(|text| sets_path(&text))
+            }
+            _ => false,
+        });
+        if !has_own && let Some(path) = SearchPath::of_shell().carry_over(&mut self.command) {
+            self.keys.0.push(("env".to_owned(), format!("PATH={path}")));
         }
     }
 
@@ -184,9 +265,9 @@ impl AddArgs {
         Ok(())
     }
 
-    fn for_other_machines(&self) -> String {
+    fn command_line(&self, has_key: impl Fn(&str) -> bool) -> String {
         let mut words = Vec::from(["mqraft", "service", "add", &self.name].map(str::to_owned));
-        for (key, value) in self.keys.0.iter().filter(|(key, _)| key != PRIORITY) {
+        for (key, value) in self.keys.0.iter().filter(|(key, _)| has_key(key)) {
             match value.starts_with('-') {
                 _ if config::is_switch(key) => words.push(format!("--{key}")),
                 true => words.push(format!("--{key}={value}")),

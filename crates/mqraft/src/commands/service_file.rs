@@ -9,7 +9,8 @@ use std::path::{Path, PathBuf};
 use daemon::exit::{Exit, Failure};
 use daemon::service::config::reload::{self, Target};
 use daemon::service::config::{self, Checked};
-use daemon::settings::{self, Layer, Reader};
+use daemon::settings::{self, Layer, Reader, editing};
+use raft_over_mqtt::__private::input;
 
 use super::init::paths::cannot;
 use crate::context::Context;
@@ -19,6 +20,8 @@ use crate::output::printable;
 pub(super) struct ConfigFile {
     pub(super) path: PathBuf,
     pub(super) text: String,
+    /// The text as it is encoded on the disk.
+    bytes: Vec<u8>,
     /// The file without links, so that a link stays one.
     real: PathBuf,
     /// Locked in place of the file, which is replaced.
@@ -39,13 +42,16 @@ impl ConfigFile {
             let real = path.canonicalize()?;
             let lock = File::open(real.parent().unwrap_or(&real))?;
             lock.lock()?;
-            let text = io::read_to_string(File::options().read(true).write(true).open(&real)?)?;
-            io::Result::Ok((real, lock, text))
+            File::options().write(true).open(&real)?;
+            io::Result::Ok((fs::read(&real)?, real, lock))
         };
-        let (real, directory, text) = open().map_err(cannot("write", &path))?;
+        let (bytes, real, directory) = open().map_err(cannot("write", &path))?;
+        let text = input::text(&bytes)
+            .map_err(|why| Failure::usage(format!("{}: {why}", path.display())))?;
         Ok(ConfigFile {
             path,
-            text,
+            text: editing::with_toml_line_ends(&text),
+            bytes,
             real,
             directory,
         })
@@ -54,6 +60,31 @@ impl ConfigFile {
     /// The node's settings as they are on the disk.
     pub(super) fn settings(&self) -> Result<Layer, Failure> {
         settings::read(Layer::default(), Some(self.path.clone()), Reader::Node)
+    }
+
+    /// The text with a section at its end.
+    pub(super) fn with_section(&self, section: &str) -> String {
+        let gap = if self.text.ends_with('\n') {
+            "\n"
+        } else {
+            "\n\n"
+        };
+        self.text.clone() + &format!("{gap}{section}").replace('\n', editing::line_end(&self.text))
+    }
+
+    /// Encodes a text as the file was, with its byte order mark.
+    fn encode(&self, text: &str) -> Vec<u8> {
+        let mark = if matches!(self.bytes[..], [0xef | 0xfe | 0xff, ..]) {
+            "\u{feff}"
+        } else {
+            ""
+        };
+        let text = format!("{mark}{text}");
+        match self.bytes[..] {
+            [0xfe | 0, ..] => text.encode_utf16().flat_map(u16::to_be_bytes).collect(),
+            [0xff, ..] | [_, 0, ..] => text.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+            _ => text.into_bytes(),
+        }
     }
 
     /// A message about the file's text.
@@ -70,7 +101,8 @@ impl ConfigFile {
         refusal: &str,
     ) -> Result<Applied, Failure> {
         let taken = async {
-            self.write(text).map_err(cannot("write", &self.path))?;
+            self.write(&self.encode(text))
+                .map_err(cannot("write", &self.path))?;
             if let Some(lines) = reload::request(Target::File(&self.path)).await? {
                 return Ok(Applied {
                     is_reloaded: true,
@@ -92,7 +124,7 @@ impl ConfigFile {
         };
         match taken.await {
             Err(failure) if failure.exit != Exit::OutcomeUnknown => {
-                self.write(&self.text)
+                self.write(&self.bytes)
                     .map_err(cannot("take the refused change out of", &self.path))?;
                 // The node's status is to forget the mistake.
                 let _ = reload::request(Target::File(&self.path)).await;
@@ -107,7 +139,7 @@ impl ConfigFile {
 
     /// Replaces the file at once, so that a power cut leaves a whole one. Where that is not possible, as with a file
     /// that is mounted into a container, it is overwritten.
-    fn write(&self, text: &str) -> io::Result<()> {
+    fn write(&self, text: &[u8]) -> io::Result<()> {
         let new = self
             .real
             .with_extension(format!("{}.new", std::process::id()));
@@ -121,14 +153,14 @@ impl ConfigFile {
             return Err(error);
         }
         let mut file = File::options().write(true).open(&self.real)?;
-        file.write_all(text.as_bytes())?;
+        file.write_all(text)?;
         file.set_len(text.len() as u64)?;
         file.sync_all()
     }
 }
 
 /// Writes a new file with the owner and the mode of the old one.
-fn write_like(old: &Path, new: &Path, text: &str) -> io::Result<()> {
+fn write_like(old: &Path, new: &Path, text: &[u8]) -> io::Result<()> {
     let old = old.metadata()?;
     let mut file = File::options()
         .write(true)
@@ -137,7 +169,7 @@ fn write_like(old: &Path, new: &Path, text: &str) -> io::Result<()> {
         .open(new)?;
     fchown(&file, Some(old.uid()), Some(old.gid()))?;
     file.set_permissions(old.permissions())?;
-    file.write_all(text.as_bytes())?;
+    file.write_all(text)?;
     file.sync_all()
 }
 

@@ -11,6 +11,7 @@ use serde_json::json;
 
 use super::init::paths::for_shell;
 use super::init::section::{list, value_of};
+use super::prompt::SearchPath;
 use super::service_add::{
     FLAGS, PRIORITY, must_lie_in, must_not_take_broker_address, with_full_path,
 };
@@ -40,15 +41,29 @@ impl SetArgs {
     pub(crate) async fn run(mut self, context: &Context) -> Result<(), Failure> {
         let file = ConfigFile::open(context)?;
         let section = must_have(&file, &self.name)?;
-        let keys = self.assignments(&section)?;
+        let mut keys = self.assignments(&section)?;
+        let has_path = section.texts(ENV).iter().any(|it| it.starts_with("PATH="))
+            || keys.iter().any(|(key, _)| key == "env.PATH");
+        if !has_path && section.texts("env-file").is_empty() {
+            keys.extend(
+                SearchPath::of_shell()
+                    .carry_over(&mut self.command)
+                    .map(|path| ("env.PATH".to_owned(), path)),
+            );
+        }
         must_not_take_broker_address(&file, &keys)?;
         self.complete_program(&section, &keys);
         let text = self
             .edit(&file.text, &keys)
             .map_err(|why| file.wrong(&why))?;
-        let applied = file
+        let mut applied = file
             .apply(&text, true, "the service is not changed")
             .await?;
+        if applied.is_reloaded && keys.iter().any(|(key, _)| key == "sync-dir") {
+            applied
+                .lines
+                .extend(super::service_choice::warning(context, &self.name).await);
+        }
         let next = self.for_other_machines(&keys);
         let text = || {
             let first = match text == file.text {

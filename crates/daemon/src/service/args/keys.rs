@@ -56,10 +56,10 @@ pub const KEYS: &[Key] = &[
     key("failover", Restart)
         .compared()
         .summary("How long the service may be down after its machine fails"),
-    key("user", Restart),
+    key("user", Restart).compared(),
     key("directory", Restart),
-    key("env", Restart),
-    key("env-file", Restart),
+    key("env", Restart).compared(),
+    key("env-file", Restart).compared(),
     key("allow-unsafe-root", Restart),
     key("priority", Placement).summary("The machine with the highest priority is preferred"),
     key("failback", Placement),

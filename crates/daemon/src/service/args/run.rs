@@ -181,7 +181,7 @@ impl RunArgs {
             revise: None,
             resolver: None,
         };
-        Ok(settings.described(&self.service.may_differ))
+        Ok(settings.described(&self.account, &self.service.may_differ))
     }
 }
 

@@ -38,7 +38,7 @@ use crate::node_socket::NodeSocket;
 use crate::settings::{self, Layer, Reader, read_file};
 use child::{Change, Setup};
 pub use definition::{Definition, is_path, is_switch, key_flags};
-pub use reading::{Checked, check};
+pub use reading::{Checked, check, values_of};
 use reload::Callers;
 #[cfg(target_os = "linux")]
 pub use {

@@ -22,6 +22,8 @@ const PURPOSE: &str = "mqraft-query";
 pub enum Query {
     /// Examines all sections of the file. The answer is a `Result<Vec<Checked>, String>`.
     Check,
+    /// The same for the section of this service alone.
+    CheckOne(String),
     /// Reads a service's output from this position on. The answer is a `Piece`, or `null` if the node keeps none.
     Output {
         /// The service's name.
@@ -66,10 +68,13 @@ async fn answer(mut caller: UnixStream, setup: Arc<Setup>) -> Option<()> {
                 .and_then(|it| it.read(from).ok());
             notice::send(&mut caller, &piece).await.ok()
         }
-        Query::Check => {
+        query @ (Query::Check | Query::CheckOne(_)) => {
             // On another thread: the claims of the running services are renewed on this one.
             let check = move || {
-                let file = read_file(&setup.file)?;
+                let mut file = read_file(&setup.file)?;
+                if let Query::CheckOne(name) = query {
+                    file.services.retain(|it| it.name == name);
+                }
                 Handle::current().block_on(setup.define_strictly(&file, &[]))
             };
             let checked = spawn_blocking(check).await.ok()?;

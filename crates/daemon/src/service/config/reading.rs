@@ -236,6 +236,25 @@ pub async fn check(node: &Layer, path: &Path) -> Result<Vec<Checked>, Failure> {
     Ok(setup.define_strictly(node, &[]).await?.1)
 }
 
+/// Returns [`Checked::values`] for one service, or nothing if it fails the check.
+pub async fn values_of(node: &Layer, path: &Path, service: &str) -> Vec<(String, String)> {
+    let checked = match query::ask::<Result<Vec<Checked>, String>>(
+        path,
+        &Query::CheckOne(service.to_owned()),
+    )
+    .await
+    {
+        Some(answer) => answer.ok(),
+        None => check(node, path).await.ok(),
+    };
+    checked
+        .into_iter()
+        .flatten()
+        .filter(|it| it.name == service)
+        .flat_map(|it| it.values)
+        .collect()
+}
+
 /// The user as whom the packaged unit would run a node with this file, if root can stand in for that user.
 async fn packaged_user(file: &Path) -> Option<u32> {
     #[cfg(target_os = "linux")]

@@ -99,7 +99,24 @@ fn values(
             Need::Configuration(_) => "configuration",
             Need::Directory(_) => continue,
         };
-        values.extend(need.path().map(|path| (what, shown(&path))));
+        // The interpreter of a virtual environment is a link, and goes by its own place.
+        let with_own_name = |path: &Path| Some(resolved(path.parent()?).join(path.file_name()?));
+        let path = need
+            .path()
+            .and_then(|path| with_own_name(&std::path::absolute(path).ok()?));
+        values.extend(path.map(|path| (what, path.display().to_string())));
+    }
+    let is_read_only = rustix::fs::statvfs("/var")
+        .is_ok_and(|it| it.f_flag.contains(rustix::fs::StatVfsMountFlags::RDONLY));
+    if is_read_only
+        && resolver.account.node_user.is_none()
+        && std::env::var_os("INVOCATION_ID").is_some()
+    {
+        values.push((
+            "sandbox",
+            "files are read-only, /tmp is private and /home is hidden, unless you set `user`"
+                .to_owned(),
+        ));
     }
     values.extend(settings.kind.unit.iter().map(|unit| ("unit", unit.clone())));
     values.extend(

@@ -76,7 +76,9 @@ fn service_add_writes_a_section_that_runs_and_takes_a_refused_one_out() {
     let node = bench.process(&format!("node {config}"));
     expect_notes(&bench, &node, "first", &["start 1 on gw-1"]);
 
+    add("inner --sync-dir files/inner -- sleep 600").expect_exit(0);
     let before = file();
+    add("outer --sync-dir files -- true").expect_failure(2, "contains that of service \"inner\"");
     add("first -- true").expect_failure(1, "already, at line 7");
     add("door --grace 5 -- true").expect_failure(2, "`grace`: 5 has no unit");
     add("door -- sh none.sh").expect_failure(2, "none.sh");
@@ -120,5 +122,23 @@ fn service_add_and_set_refuse_the_address_of_the_broker() {
             fs::read_to_string(bench.path("gw-1.toml")).expect("a file"),
             text
         );
+    }
+}
+
+#[test]
+fn a_change_keeps_the_encoding_and_the_line_ends_of_the_file() {
+    let bench = Bench::without_broker();
+    let before = "\u{feff}broker = 'mqtt://127.0.0.1:1'\r\ninsecure = true\r\nid = 'a'\r\ndata-dir = 'a' # Tür\r\n";
+    let after = format!("{before}\r\n[service.door]\r\ncommand = [\"true\"]\r\npriority = 7\r\n");
+    let encodings: [fn(&str) -> Vec<u8>; 3] = [
+        |text| text.into(),
+        |text| text.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+        |text| text.encode_utf16().flat_map(u16::to_be_bytes).collect(),
+    ];
+    for encode in encodings {
+        let file = bench.write("gw-1.toml", encode(before));
+        bench.run_ok("service add door --config gw-1.toml -- true");
+        bench.run_ok("service set door priority=7 --config gw-1.toml");
+        assert_eq!(fs::read(file).expect("a file"), encode(&after));
     }
 }

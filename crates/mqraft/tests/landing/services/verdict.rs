@@ -188,3 +188,58 @@ fn a_renamed_service_begins_with_the_newest_files_under_each_machines_owner() {
     assert_eq!(owner("a"), owner_of_a);
     assert_ne!(owner("b"), 1234);
 }
+
+#[test]
+fn a_missing_variable_is_a_difference_and_another_value_is_none() {
+    let bench = Bench::start();
+    let with = |rest: &str| format!("{}{rest}", section("door", "1"));
+    let _first = node(&bench, "gw-1", &with("env.RATE = '1'"));
+    let second = node(&bench, "gw-2", &with(""));
+    for same in ["env.RATE = '2'", "may-differ = ['env']"] {
+        expect_status(&bench, " in `env`");
+        reload(&bench, &second, "gw-2", &with(same));
+        eventually!(|| !bench.ask_ok("service list").stdout.contains("differs"));
+        reload(&bench, &second, "gw-2", &with(""));
+    }
+}
+
+#[test]
+fn the_files_of_a_second_machine_wait_for_a_choice() {
+    for (choice, expected) in [("own", "readings"), ("copy", "new")] {
+        let bench = Bench::start();
+        let read = |path: &str| std::fs::read_to_string(bench.path(path)).unwrap();
+        let add = |id: &str, content: &str| {
+            std::fs::create_dir(bench.path(&format!("{id}.files"))).unwrap();
+            bench.write(&format!("{id}.files/db"), content);
+            bench.run_ok(&format!(
+                "service add door --config {id}.toml --sync-dir {id}.files -- sleep 600"
+            ))
+        };
+        let nodes = ["gw-1", "gw-2"].map(|id| node(&bench, id, ""));
+        nodes[1].expect_log("following gw-1");
+        add("gw-1", "new");
+        eventually!(|| bench.ask("service files door").stdout.contains("db"));
+        add("gw-2", "readings");
+        expect_status(
+            &bench,
+            "on gw-2, choose with `mqraft service files door --use own`",
+        );
+        bench.ask("service move door --to gw-2").expect_exit(1);
+        assert_eq!(read("gw-2.files/db"), "readings");
+
+        let choose = |id: &str| {
+            bench.run(&format!(
+                "service files door --use {choice} --config {id}.toml"
+            ))
+        };
+        choose("gw-1").assert_stderr_has("has already run");
+        choose("gw-2").expect_exit(0);
+        for id in ["gw-2", "gw-1"] {
+            eventually!(
+                || bench.ask_ok("service list -o json").json()["services"][0]["survives"] == 1
+            );
+            bench.ask_ok(&format!("service move door --to {id}"));
+            assert_eq!(read(&format!("{id}.files/db")), expected);
+        }
+    }
+}
