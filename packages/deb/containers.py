@@ -12,8 +12,17 @@ import uuid
 from pathlib import Path
 
 ROOT = Path("/run/site")
-MASKED = """systemd-firstboot.service systemd-sysctl.service systemd-binfmt.service systemd-logind.service
-systemd-journal-catalog-update.service systemd-sysusers.service ldconfig.service timers.target getty.target""".split()
+MASKED = [
+    "systemd-firstboot.service",
+    "systemd-sysctl.service",
+    "systemd-binfmt.service",
+    "systemd-logind.service",
+    "systemd-journal-catalog-update.service",
+    "systemd-sysusers.service",
+    "ldconfig.service",
+    "timers.target",
+    "getty.target",
+]
 BROKER = "user root\nlistener 1883\nallow_anonymous true\n"
 PERSISTENCE = "persistence true\npersistence_location /var/lib/\nautosave_interval 1\n"
 

@@ -71,3 +71,30 @@ on_both 'mqraft service remove meter --here; cmp before.toml /etc/mqraft/mqraft.
 fails says meter on gw-1 'mqraft service list'
 await is_ok
 echo "ok: removed with one command on each machine"
+
+# at_prompt FOLDER PREPARATION NAME COMMAND: pi puts `service add` before a command, and pastes the remedy that it prints.
+at_prompt() {
+  local said
+  said=$(on gw-1 "runuser -u pi -- sh -c 'cd $1; $2; sudo mqraft service add $3 -- $4'" 2>&1) || true
+  echo "$said" >>"$site/commands.log"
+  on gw-1 "$(grep -om1 -e 'mqraft service add .* --user pi .*' -e 'mqraft service set .* user=pi' <<<"$said")" >>"$site/commands.log"
+}
+on gw-1 'echo "pi ALL=NOPASSWD: ALL" >/etc/sudoers.d/pi; install -d -o pi /srv/web; runuser -u pi -- sh -e' <<'END'
+mkdir -p /home/pi/py /srv/web/nvm; cd /home/pi/py; python3 -m venv --without-pip venv
+echo 'import sys, time; print(sys.prefix, file=open("got", "w"), flush=True); time.sleep(999)' >app.py
+cd /srv/web; cp /usr/bin/node nvm
+echo 'require("fs").writeFileSync("got", process.execPath); setInterval(() => {}, 1000)' >index.js
+END
+at_prompt /home/pi/py '. venv/bin/activate' py 'python -m app'
+at_prompt /srv/web 'PATH=/srv/web/nvm:$PATH' web 'node .'
+await on gw-1 'grep /home/pi/py/venv /home/pi/py/got; grep /srv/web/nvm/node /srv/web/got'
+echo "ok: a virtual environment and a Node.js of the user's own become services with the printed remedy"
+
+for rate in 1 2 3; do on gw-1 "mqraft service set web env.RATE=$rate; timeout 20 systemctl restart mqraft" >>"$site/commands.log"; done
+echo "ok: a restart right after a change does not hang"
+
+on gw-1 'printf "[Journal]\nRateLimitBurst=200\n" >/etc/systemd/journald.conf; systemctl restart systemd-journald'
+fails says dropped on gw-1 'mqraft service logs hello'
+says sandbox on gw-1 'mqraft service add loud -- sh -c "seq 5000; exec sleep 999"'
+await says "has dropped lines of mqraft.service" on gw-1 'mqraft service logs hello'
+echo "ok: the sandbox is named, and so are lines that the journal has dropped"

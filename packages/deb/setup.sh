@@ -227,3 +227,41 @@ ended_with "survives: the loss of gw-1 or gw-2 or gw-3"
 joins gw-1 gw-3
 on gw-1 'systemctl is-active --quiet mqraft-witness && ! systemctl is-enabled --quiet mqraft'
 echo "ok: a witness joins, and stays one when the command is repeated"
+
+for id in gw-1 gw-2 gw-3; do cut_power $id; done
+for id in gw-1 gw-2; do
+  renew $id
+  on $id 'cp /usr/bin/mqraft .; dpkg --purge mqraft; userdel mqraft' &>>"$site/dpkg.log"
+done
+on gw-1 'printf "listener 1883\nallow_anonymous true\n" >/etc/mosquitto/conf.d/lan.conf; systemctl enable --now mosquitto' &>>"$site/typed.log"
+typed gw-1 './mqraft setup mqtt://192.0.2.1' <<<""
+has_said "Install /usr/local/bin/mqraft"
+on gw-1 './mqraft invite' | on gw-2 './mqraft join --install' >>"$site/typed.log"
+on_both "./$add; dpkg -i mqraft.deb" &>>"$site/dpkg.log"
+on_both 'test ! -e /usr/local/bin/mqraft; test /proc/$(systemctl show -P MainPID mqraft)/exe -ef /usr/bin/mqraft'
+is_whole() { says 'if gw-1 dies, run `mqraft take-over gw-2`' on gw-2 'mqraft status' && says "survives: the loss of gw-2" on gw-2 'mqraft status'; }
+await is_whole
+echo "ok: the program installs itself, and the package takes over"
+
+power_off gw-1
+await meter_on gw-2
+power_off gw-2
+boot gw-2
+await meter_on gw-2
+boot gw-1
+await is_whole
+fails_over gw-2 gw-1
+power_on gw-2
+await is_whole
+cut_power gw-1
+await on gw-2 'mqraft take-over gw-2 --yes'
+await meter_on gw-2
+power_on gw-1
+await is_whole
+echo "ok: with the broker on gw-1, that may shut down, gw-2 may die, and the death of gw-1 takes one command"
+
+typed gw-2 'mqraft leave' <<<yes
+await meter_on gw-1
+typed gw-1 'mqraft leave' <<<yes
+[ -z "$(mosquitto_sub -h 192.0.2.1 -t '#' -v -W 2 2>/dev/null)" ]
+echo "ok: both machines leave, and the broker keeps nothing"

@@ -14,7 +14,7 @@ trap 'rm -rf "$folder"' EXIT
 if [ "${1:-}" = --install ]; then
   shift
   "$here/../../scripts/install-debian.sh" mosquitto:mosquitto python3:python3 nginx:nginx ip:iproute2 systemd-nspawn:systemd-container dpkg-shlibdeps:dpkg-dev \
-    dockerd:docker.io busybox:busybox-static node:nodejs openssl:openssl
+    dockerd:docker.io busybox:busybox-static node:nodejs openssl:openssl sudo:sudo mosquitto_sub:mosquitto-clients
   # These packages have no program to look for.
   /usr/bin/python3 -c 'import ensurepip' 2>/dev/null || "$here/../../scripts/install-debian.sh" python3-venv:python3-venv
   python3 -m pip --version &>/dev/null || "$here/../../scripts/install-debian.sh" python3-pip:python3-pip
