@@ -74,8 +74,7 @@ impl Pair {
     }
 
     /// This voter is about to stop, because its machine shuts down.
-    pub(crate) fn on_system_stopping(&mut self, node: &Situation<'_>) {
-        self.consider_waiver(node);
+    pub(crate) fn on_system_stopping(&mut self) {
         self.is_system_stopping = true;
         self.notebook.notes.was_shut_down = self.timed.is_some();
     }

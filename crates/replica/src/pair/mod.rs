@@ -78,6 +78,7 @@ pub(crate) struct Pair {
     starts_at: Time,
     may_work_offline: bool,
     is_system_stopping: bool,
+    is_leaving: bool,
     /// When a frame last came under the name of a rival, whichever key had sealed it, or a session began.
     sign_at: Option<Time>,
     /// The same for a node that leads with another cluster key.
@@ -159,6 +160,7 @@ impl Pair {
             starts_at: now + wait,
             may_work_offline: false,
             is_system_stopping: false,
+            is_leaving: false,
             sign_at: None,
             foreign_leader_at: None,
             has_followed: false,

@@ -13,8 +13,10 @@ use protocol::wire::PairReport;
 use super::{Pair, Situation};
 
 impl Pair {
-    /// Waives the take-over if the broker is about to stop with this machine, and the peer is not.
-    pub(super) fn consider_waiver(&mut self, node: &Situation<'_>) {
+    /// Waives the take-over if the broker may stop with this machine, and the peer would not. Any orderly stop counts,
+    /// because an operator may stop the node first and the machine later.
+    pub(crate) fn on_leave(&mut self, node: &Situation<'_>) {
+        self.is_leaving = true;
         let is_apart = node
             .machine
             .zip(self.peer_machine)
@@ -23,7 +25,7 @@ impl Pair {
     }
 
     pub(super) fn announces_waiver(&self) -> bool {
-        self.is_system_stopping && self.notebook.versions().all(|notes| notes.has_waived)
+        self.is_leaving && self.notebook.versions().all(|notes| notes.has_waived)
     }
 
     /// Whether the peer may be working under this node's waiver.
@@ -49,7 +51,7 @@ impl Pair {
     }
 
     pub(super) fn update_waiver(&mut self, node: &Situation<'_>) {
-        let is_paired_anew = self.tiebreak.is_armed() && !self.is_system_stopping;
+        let is_paired_anew = self.tiebreak.is_armed() && !self.is_leaving;
         let (notes, rivals) = (&mut self.notebook.notes, node.rivals().count());
         notes.has_waived &= !is_paired_anew;
         // A third member has waived nothing.

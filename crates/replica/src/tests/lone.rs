@@ -443,7 +443,7 @@ fn after_a_shutdown_only_files_that_are_known_to_have_changed_are_old() {
     }
 }
 
-/// Shuts `a` down, and with it the broker that it hosts.
+/// Stops `a`, which does not know that its machine will shut down, and then the broker that it hosts.
 fn shut_down_with_broker(has_full_disk: bool) -> Plant {
     let mut plant = pair();
     for (machine, who) in (0..).zip(["a", "b"]) {
@@ -460,9 +460,7 @@ fn shut_down_with_broker(has_full_disk: bool) -> Plant {
         addresses: vec![plant.world.broker_address.to_owned()],
         is_local: true,
     };
-    plant
-        .world
-        .step(&name("a"), vec![found, Input::SystemStopping, Input::Leave]);
+    plant.world.step(&name("a"), vec![found, Input::Leave]);
     plant.run(2 * SECOND);
     plant.world.stop_broker();
     plant.run(2 * AFTER);

@@ -7,6 +7,13 @@ use crate::replica::{Effect, Event, Phase, Replica, StopReason, TransferReason};
 impl Replica {
     /// Stops once another node leads, or if none takes over in time.
     pub(crate) fn leave(&mut self) {
+        if self
+            .raft
+            .as_ref()
+            .is_some_and(|raft| raft.partner().is_some())
+        {
+            self.with_pair(|pair, node, _| pair.on_leave(node));
+        }
         if self.role() != Some(Role::Leader) || self.older_build().is_some() {
             let needs_leader = self.has_online_partner() || self.is_scaling_down();
             if self.is_taking_over() || (!self.is_led() && needs_leader) {

@@ -637,7 +637,7 @@ impl Replica {
         self.growth.is_system_stopping = true;
         let has_partner = self.raft.as_ref().and_then(Raft::partner).is_some();
         if has_partner {
-            self.with_pair(|pair, node, _| pair.on_system_stopping(node));
+            self.with_pair(|pair, _, _| pair.on_system_stopping());
         }
     }
 
