@@ -183,7 +183,14 @@ fn a_machine_is_lost_with_everything_that_it_hosts() {
             Some("its own flag"),
         ),
         (on_both.clone(), "", Some("to a third machine")),
-        (on_both.paths(|_, _| true, |it| it.brokers = 2), "a b", None),
+        (
+            on_both
+                .paths(|_, _| true, |it| it.brokers = 2)
+                .reporting("a", |it| it.connected = 2)
+                .reporting("b", |it| it.connected = 2),
+            "a b",
+            None,
+        ),
         (
             on_one_machine(pair().broker_on("a").broker_on("b"), "b"),
             "a b",

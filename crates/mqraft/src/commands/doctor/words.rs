@@ -108,7 +108,7 @@ impl Words {
                 said
             }
             Finding::NoStatusForAuto => said("auto", "with --auto or --join nodes find each other by their statuses")
-                .or("give the right above, or name the voters: --voters A,B,C"),
+                .or("use this machine's own --username, give the right above, or name the voters: --voters A,B,C"),
             Finding::EndsSessions(topic) => said("session", format!("the broker ends the session for a message on {topic}: a node would lose it again and again"))
                 .or("give the right above"),
             Finding::Retain { kept, cleared } => retain(*kept, *cleared),

@@ -66,7 +66,22 @@ impl Leave {
             )));
         }
         let layer = match is_set_up {
-            true => settings::read_file(&machine.config)?,
+            true => match settings::read_file(&machine.config) {
+                Ok(layer) => layer,
+                // With --dir, the default data directory may be another node's.
+                Err(failure) if !is_default => return Err(failure),
+                Err(failure) if self.force => {
+                    transcript.say(format!(
+                        "warning: {}; using the default data directory",
+                        failure.message
+                    ))?;
+                    Layer::default()
+                }
+                Err(mut failure) => {
+                    failure.message += "\nTo reset this machine anyway, run `mqraft leave --force`";
+                    return Err(failure);
+                }
+            },
             false => Layer::default(),
         };
         let departure = match is_set_up && !self.force {

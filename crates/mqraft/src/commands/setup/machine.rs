@@ -223,11 +223,12 @@ impl Machine {
         transcript.say(format!("{unit}.service runs, and starts at each boot"))
     }
 
-    /// The last line that the node has logged.
+    /// The last warning or error that the node has logged.
     fn last_error(&self) -> Option<String> {
-        let unit = format!("_SYSTEMD_UNIT={}.service", self.unit());
+        // The journal cannot tell the unit of a process that has already ended.
+        let _ = install::run(&["journalctl", "--sync"]);
         let output = Command::new("journalctl")
-            .args(["-qn1", "-ocat", "--since=-1min", &unit])
+            .args(["-qn1", "-pwarning", "-ocat", "--since=-1min", "-tmqraft"])
             .output()
             .ok()?;
         Some(short_line(&String::from_utf8_lossy(&output.stdout), 600))
