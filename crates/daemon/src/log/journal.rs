@@ -41,12 +41,26 @@ pub(crate) fn name_of(stream: &File) -> Option<String> {
 /// journald reports a loss only with the unit's next line after the limit has ended. So this first writes a line in the
 /// unit's name, which only root can do, and looks whether it arrives.
 pub async fn loss(matches: &[String], node: Option<i32>) -> Option<String> {
-    let mut words = vec!["journalctl", "-qbn1", "-ocat", "--output-fields=_PID"];
+    let mut words = vec![
+        "journalctl",
+        "-qbn1",
+        "-ocat",
+        "--output-fields=_SYSTEMD_UNIT",
+    ];
     words.extend(matches.iter().map(String::as_str));
-    let writer = output(&words)
-        .await
-        .and_then(|pid| pid.trim().parse().ok())
-        .filter(|pid| *pid > 1);
+    // The process that wrote the last line may have ended.
+    let unit = output(&words).await.unwrap_or_default();
+    let writer = output(&[
+        "systemctl",
+        "show",
+        "--value",
+        "-pMainPID",
+        "--",
+        unit.trim(),
+    ])
+    .await
+    .and_then(|pid| pid.trim().parse().ok())
+    .filter(|pid| *pid > 1);
     let (pid, unit) = writer.into_iter().chain(node).find_map(|pid: i32| {
         let groups = std::fs::read_to_string(format!("/proc/{pid}/cgroup")).ok()?;
         Some((

@@ -111,7 +111,8 @@ impl File {
 
     /// An error has the line's number but not its text, which may hold a secret.
     fn parse(text: &str) -> Result<File, String> {
-        let text = &super::editing::with_toml_line_ends(text);
+        // The parser keeps CR inside multi-line strings, where it would break a shell script.
+        let text = &super::editing::with_toml_line_ends(text).replace("\r\n", "\n");
         if DeTable::parse(text).is_ok() {
             return File::parse_whole(text);
         }
@@ -302,4 +303,10 @@ fn misplaced(top: &DeTable<'_>) -> Result<Vec<(String, bool)>, String> {
         }
     }
     Ok(doubtful)
+}
+
+#[test]
+fn a_script_of_several_lines_loses_its_windows_line_ends() {
+    let file = File::parse("[service.a]\r\ncheck = '''\r\ntrue\r\ntrue'''\r\n").unwrap();
+    assert_eq!(file.layer.services[0].texts("check"), ["true\ntrue"]);
 }

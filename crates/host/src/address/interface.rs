@@ -19,7 +19,11 @@ const RIGHTS: &str = "run mqraft as root or with CAP_NET_ADMIN and CAP_NET_RAW, 
 const IPV6_MTU: u32 = 1280;
 
 /// All interfaces at one moment. Read each time: an adapter that is plugged in again has a new index.
-pub(super) struct Network(Vec<Interface>);
+pub(super) struct Network {
+    interfaces: Vec<Interface>,
+    /// The addresses of interfaces without a link layer.
+    tunnels: Vec<Assigned>,
+}
 
 #[derive(Clone)]
 pub(super) struct Interface {
@@ -50,18 +54,28 @@ impl Network {
                     addresses: here.copied().collect(),
                 })
             });
-            io::Result::Ok(Network(all.collect()))
+            let interfaces: Vec<Interface> = all.collect();
+            let mut tunnels = addresses;
+            tunnels.retain(|address| {
+                interfaces
+                    .iter()
+                    .all(|it| it.link.index != address.interface)
+            });
+            io::Result::Ok(Network {
+                interfaces,
+                tunnels,
+            })
         };
         read().map_err(|error| format!("cannot list the interfaces: {error}"))
     }
 
     pub(super) fn has_mac(&self, mac: Mac) -> bool {
-        self.0.iter().any(|it| it.mac() == Some(mac))
+        self.interfaces.iter().any(|it| it.mac() == Some(mac))
     }
 
     /// The interface on which the address belongs now.
     pub(super) fn interface_of(&self, address: &Address) -> Result<Interface, String> {
-        let mut all = self.0.iter().flat_map(|it| &it.addresses);
+        let mut all = self.interfaces.iter().flat_map(|it| &it.addresses);
         if all.any(|it| it.ip == address.ip && !it.is_floating()) {
             return Err("this machine has the address as its own: choose a free one, or remove it from the network's configuration".to_owned());
         }
@@ -73,19 +87,30 @@ impl Network {
                 }
             }),
             None => self.choose(address).ok_or_else(|| {
-                format!("no interface is in its network: name one, as in {address}@eth0")
+                match self.is_in_tunnel(address) {
+                    true => "its network is on a tunnel, where an address cannot be announced: choose an address of the LAN".to_owned(),
+                    false => format!("no interface is in its network: name one, as in {address}@eth0"),
+                }
             }),
         };
         let chosen = chosen.map_err(|why| {
-            let names: Vec<&str> = self.0.iter().map(|it| &*it.name).collect();
+            let names: Vec<&str> = self.interfaces.iter().map(|it| &*it.name).collect();
             format!("{why}; this machine has {}", names.join(", "))
         })?;
         let topmost = std::iter::successors(Some(chosen), |port| self.master_of(port));
-        Ok(topmost.take(self.0.len()).last().unwrap_or(chosen).clone())
+        Ok(topmost
+            .take(self.interfaces.len())
+            .last()
+            .unwrap_or(chosen)
+            .clone())
+    }
+
+    fn is_in_tunnel(&self, address: &Address) -> bool {
+        self.tunnels.iter().any(|it| it.has_in_network(address.ip))
     }
 
     fn named(&self, name: &str) -> Option<&Interface> {
-        self.0.iter().find(|it| it.name == name)
+        self.interfaces.iter().find(|it| it.name == name)
     }
 
     /// Follows the machine's own address, and stays while that is missing.
@@ -94,20 +119,25 @@ impl Network {
             .first_interface
             .as_ref()
             .and_then(|name| self.named(name));
-        let mut all = first.into_iter().chain(&self.0);
+        let mut all = first.into_iter().chain(&self.interfaces);
         let in_network = all.find(|it| it.own_beside(address).is_some());
         let has_it = |it: &&Interface| it.addresses.iter().any(|it| it.ip == address.ip);
         let mut cabled = self
-            .0
+            .interfaces
             .iter()
             .filter(|it| it.is_cabled() && self.master_of(it).is_none());
-        let only = cabled.next().filter(|_| cabled.next().is_none());
-        in_network.or(self.0.iter().find(has_it)).or(first).or(only)
+        let only = cabled
+            .next()
+            .filter(|_| cabled.next().is_none() && !self.is_in_tunnel(address));
+        in_network
+            .or(self.interfaces.iter().find(has_it))
+            .or(first)
+            .or(only)
     }
 
     /// The bridge or bond that receives in place of a port. A VRF is a master too, but has no broadcast.
     fn master_of(&self, port: &Interface) -> Option<&Interface> {
-        self.0
+        self.interfaces
             .iter()
             .find(|it| Some(it.link.index) == port.link.master && it.is_cabled())
     }

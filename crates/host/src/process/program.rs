@@ -22,6 +22,9 @@ pub fn must_exist(command: &[OsString]) -> Result<(), Error> {
     // The system goes on along the path where an interpreter is missing.
     let first = faults.peek().cloned();
     match first {
+        None if program.as_encoded_bytes().contains(&b'=') => Some(
+            "no such program: set a variable with --env NAME=VALUE, before the `--`".to_owned(),
+        ),
         None => Some("no such program, or not executable".to_owned()),
         Some(_) if faults.any(|fault| fault.is_none()) => None,
         Some(fault) => fault,

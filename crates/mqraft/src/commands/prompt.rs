@@ -126,6 +126,7 @@ pub(super) fn needs_directory(command: &[String], dir: &Path) -> bool {
         let names = [
             word.to_owned(),
             format!("{module}.py"),
+            format!("{module}.class"),
             format!("{word}.js"),
         ];
         names.iter().any(|name| {

@@ -57,6 +57,8 @@ pub(crate) fn last_lines(output: &str) -> Vec<String> {
 
 /// Removes the sequences that set colours and styles, and keeps all other control characters.
 pub fn without_colours(text: &str) -> String {
+    // Part of `tput sgr0`.
+    let text = text.replace("\x1b(B", "");
     let mut parts = text.split("\x1b[");
     let mut plain = parts.next().unwrap_or_default().to_owned();
     for part in parts {
@@ -104,7 +106,7 @@ fn the_message_outlasts_its_stack_trace() {
 #[test]
 fn only_colours_are_removed() {
     assert_eq!(
-        without_colours("\x1b[1;32minfo\x1b[m \x1b[2J\x1b["),
+        without_colours("\x1b[1;32minfo\x1b(B\x1b[m \x1b[2J\x1b["),
         "info \x1b[2J\x1b["
     );
 }

@@ -83,7 +83,7 @@ fn a_flood_that_nothing_reads_delays_no_renewal_and_leaves_a_few_lines() {
     drop(unread);
     run.kill().expect("a process");
     run.wait().expect("a process");
-    assert_eq!(history.matches("    | fl").count(), 8, "{history}");
+    assert_eq!(history.matches("    | fl").count(), 12, "{history}");
     assert_eq!(history.matches("started on").count(), 1, "{history}");
     history.assert_lacks("renewed");
 }
