@@ -12,7 +12,7 @@ pub use crate::log::stderr::WarningLimit;
 pub use crate::runtime::abandoned::remove_abandoned;
 pub use crate::runtime::fence::fence_process_group;
 #[cfg(all(unix, feature = "sync-dir"))]
-pub use crate::service::files::{Pause, Program, choose_files};
+pub use crate::service::files::{Pause, Program, choose_files, mark_added};
 pub use crate::service::resources::ServiceResources;
 pub use crate::terms::{Language, in_own_terms};
 pub use ::integrations::{Data, MAX_REQUEST as MAX_JSON_REQUEST, TransactionDocument};

@@ -109,6 +109,16 @@ impl AddArgs {
         let (path, section) = (&file.path, text_of(&self.name, &self.keys.0, &self.command));
         self.must_fit(&file, &section)?;
         must_not_take_broker_address(&file, &self.keys.0)?;
+        let mark_added = |is_added| {
+            for (_, dir) in self.keys.0.iter().filter(|(key, _)| key == "sync-dir") {
+                // The check below reports a directory that cannot be used.
+                let _ = raft_over_mqtt::__private::mark_added(
+                    &path.with_file_name("").join(dir),
+                    is_added,
+                );
+            }
+        };
+        mark_added(true);
         let applied = file
             .apply(
                 &file.with_section(&section),
@@ -116,7 +126,9 @@ impl AddArgs {
                 "the service is not added",
             )
             .await;
-        let applied = applied.map_err(|failure| self.with_user_remedy(failure))?;
+        let applied = applied
+            .inspect_err(|_| mark_added(false))
+            .map_err(|failure| self.with_user_remedy(failure))?;
         let (mut notes, next) = (applied.lines, self.command_line(|key| key != PRIORITY));
         notes.extend(self.surroundings(&file).await);
         notes.extend(self.shared_account());

@@ -144,7 +144,7 @@ pub(super) async fn choose(
                 ));
             }
             format!(
-                "service {service:?} runs on {machine}, with the files in {dir}; --previous has its earlier ones until the next move"
+                "service {service:?} runs on {machine}, with the files in {dir}; the other machines set theirs aside when they take over"
             )
         }
     };

@@ -118,6 +118,13 @@ impl Head {
         }
     }
 
+    /// Stops counting the known directories as earlier states of the copy, so that a takeover sets their files aside.
+    pub fn disown_writers(&mut self) {
+        for writer in self.earlier.iter_mut().chain([&mut self.writer]) {
+            (writer.marker_ns, writer.digest) = (0, None);
+        }
+    }
+
     /// The value of its key: CBOR.
     pub fn encode(&self) -> Bytes {
         minicbor::to_vec(self).expect("a vector takes all").into()

@@ -205,11 +205,26 @@ fn a_missing_variable_is_a_difference_and_another_value_is_none() {
 
 #[test]
 fn the_files_of_a_second_machine_wait_for_a_choice() {
-    for (choice, expected) in [("own", "readings"), ("copy", "new")] {
+    let choices = [
+        ("own", "readings", "gw-1", "new"),
+        ("copy", "new", "gw-2", "readings"),
+    ];
+    for (round, (choice, expected, loser, lost)) in [choices, choices]
+        .concat()
+        .into_iter()
+        .enumerate()
+        .skip(testkit::sized(2, 0))
+    {
         let bench = Bench::start();
         let read = |path: &str| std::fs::read_to_string(bench.path(path)).unwrap();
         let add = |id: &str, content: &str| {
             std::fs::create_dir(bench.path(&format!("{id}.files"))).unwrap();
+            if round >= 2 && id == "gw-2" {
+                // The leftovers of a trial run.
+                std::fs::create_dir(bench.path("gw-2.files/.mqraft")).unwrap();
+                bench.write("gw-2.files/.mqraft/marker", "");
+                bench.write("gw-2.files/.mqraft/stored", "");
+            }
             bench.write(&format!("{id}.files/db"), content);
             bench.run_ok(&format!(
                 "service add door --config {id}.toml --sync-dir {id}.files -- sleep 600"
@@ -241,5 +256,6 @@ fn the_files_of_a_second_machine_wait_for_a_choice() {
             bench.ask_ok(&format!("service move door --to {id}"));
             assert_eq!(read(&format!("{id}.files/db")), expected);
         }
+        assert_eq!(read(&format!("{loser}.files/.mqraft/set-aside/1/db")), lost);
     }
 }

@@ -13,8 +13,8 @@ use service::files::{MAX_SYNCED_ENTRIES, OWN_FOLDER, Proof, latest_change};
 
 use super::exclude::ExcludePattern;
 use super::listing::{
-    KEEP, Listing, MARKER, OUTDATED, PROOF, Root, STORED, UNSAVED, as_path, open, set_modified,
-    unless_gone, wall_ns,
+    ADDED, KEEP, Listing, MARKER, OUTDATED, PROOF, Root, STORED, UNSAVED, as_path, open,
+    set_modified, unless_gone, wall_ns,
 };
 use super::restore::{give_to, make_own_folder};
 use crate::error::{Error, Result};
@@ -60,6 +60,7 @@ impl Anchor {
             create(&root, MARKER)?;
         }
         root.remove_mark(OUTDATED)?;
+        root.remove_mark(ADDED)?;
         let marker_ns = root.with("read", MARKER, |_, _| {
             root.marker_ns().ok_or(ErrorKind::NotFound.into())
         })?;

@@ -29,6 +29,9 @@ pub(super) const KEEP: &[u8] = b".mqraft/keep";
 /// Present once a new standby had no other files than the copy, or an operator has chosen the copy.
 pub(super) const FOLLOWS: &[u8] = b".mqraft/follows";
 
+/// Present when a service was added over the leftovers of an earlier one, until it is clear which files count.
+pub(super) const ADDED: &[u8] = b".mqraft/added";
+
 /// Present on a standby whose files are older than the service's.
 pub(super) const OUTDATED: &[u8] = b".mqraft/outdated";
 

@@ -42,7 +42,7 @@ mod synced;
 mod tests;
 mod upload;
 
-pub use choice::choose_files;
+pub use choice::{choose_files, mark_added};
 pub use exclude::ExcludePattern;
 pub use shadow::{Pause, Program};
 pub use stored::{StoredFile, StoredFileKind, StoredFiles};

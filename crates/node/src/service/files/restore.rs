@@ -16,7 +16,7 @@ use cap_std::fs::{DirBuilder, DirBuilderExt, OpenOptions};
 use service::files::{ChunkId, Content, Entry, Manifest, OWN_FOLDER, Takeover, parent};
 
 use super::listing::{
-    KEEP, MARKER, PROOF, REPLACED, Root, SET_ASIDE, STAGED, UNSAVED, as_path, join, open,
+    ADDED, KEEP, MARKER, PROOF, REPLACED, Root, SET_ASIDE, STAGED, UNSAVED, as_path, join, open,
     set_modified, unless_gone,
 };
 use super::owners::Owners;
@@ -242,7 +242,7 @@ impl<'a> Restore<'a> {
     }
 
     fn swap(&mut self) -> Result<()> {
-        [KEEP, PROOF, MARKER, UNSAVED]
+        [ADDED, KEEP, PROOF, MARKER, UNSAVED]
             .into_iter()
             .try_for_each(|mark| self.root.remove_mark(mark))?;
         if !self.plan.duplicated.is_empty() {

@@ -8,7 +8,7 @@ use super::anchor::{create, mount_of, read_proof};
 use super::custodian::Versioned;
 use super::download::Outline;
 use super::exclude::{parse_all, without_excluded};
-use super::listing::{FOLLOWS, KEEP, OUTDATED, Root, STORED, UNSAVED};
+use super::listing::{ADDED, FOLLOWS, KEEP, OUTDATED, Root, STORED, UNSAVED};
 use super::plan::{Needs, Plan};
 use super::shadow::Shadow;
 use crate::error::{Error, Result};
@@ -73,6 +73,7 @@ struct Marks {
     is_unsaved: bool,
     is_vouched_for: bool,
     needs_choice: bool,
+    is_added: bool,
     stored_ns: Option<u64>,
 }
 
@@ -91,6 +92,7 @@ impl Survey {
             is_unsaved: root.stamp(UNSAVED).is_some(),
             is_vouched_for: root.stamp(KEEP).is_some(),
             needs_choice: records.asks_for_choice && super::choice::needs_choice(&root),
+            is_added: records.asks_for_choice && root.stamp(ADDED).is_some(),
             stored_ns: root.stamp(STORED).map(|it| it.modified_ns),
         };
         let manifest = shadow.survey(&root)?;
@@ -128,6 +130,9 @@ impl Survey {
             stored_ns: marks.stored_ns,
             ..Local::default()
         };
+        // Files that are unchanged since they became outdated are still the service's.
+        let outdated_ns = root.stamp(OUTDATED).map(|it| it.changed_ns);
+        local.is_added = marks.is_added && local.changed_ns.values().max().copied() > outdated_ns;
         // Only the directory in which the service ran last can count.
         if copy.is_some_and(|it| it.head.writer.machine == records.machine) {
             compare_contents(shadow, &wanted, &mut local);
@@ -144,9 +149,9 @@ impl Survey {
             // A disk that cannot be written shows in `check`.
             let _ = create(&root, OUTDATED);
         }
-        if marks.needs_choice && wanted.has_files() && !evidence.differs() {
+        if (marks.needs_choice || marks.is_added) && wanted.has_files() && !evidence.differs() {
             // The copy will change, and a restore may be interrupted. Neither makes these a user's files.
-            let _ = create(&root, FOLLOWS);
+            let _ = create(&root, FOLLOWS).and_then(|()| root.remove_mark(ADDED));
         }
         let has_moved = evidence
             .custody

@@ -39,6 +39,8 @@ pub struct Local {
     pub is_vouched_for: bool,
     /// Its files were there before the service, and only an operator may give them up.
     pub needs_choice: bool,
+    /// The service was added again to a directory that it had used, and a user may have put files there.
+    pub is_added: bool,
     /// `None` unless this version has run the service in it.
     pub proof: Option<Proof>,
     /// The present boot and mount, as in [`Proof::mount`].
@@ -164,18 +166,22 @@ impl Evidence<'_> {
         self.local.manifest.has_files() && self.copy.is_none_or(differs)
     }
 
-    /// Whether the directory has a user's files, although only other machines have run the service.
+    /// Whether the directory has a user's files, although the service runs with those of another machine.
     pub fn has_rival_files(&self) -> bool {
         let writers = self.copy.into_iter().flat_map(|(head, _)| head.writers());
         let ran_on: Vec<&str> = writers
             .map(|it| &*it.machine)
             .chain(self.custody.map(|it| &*it.machine))
             .collect();
-        self.local.needs_choice
-            && !self.accepts_stale
-            && !ran_on.is_empty()
-            && !ran_on.contains(&self.machine)
-            && self.differs()
+        let is_new = self.local.needs_choice && !ran_on.contains(&self.machine);
+        let last = self
+            .valid_custody()
+            .map(|it| &*it.machine)
+            .or(ran_on.first().copied());
+        let is_added_again = self.local.is_added
+            && last != Some(self.machine)
+            && (self.local.is_vouched_for || self.against_copy() != Takeover::Replace);
+        (is_new || is_added_again) && !self.accepts_stale && !ran_on.is_empty() && self.differs()
     }
 
     /// Whether another machine has run the service since, and has other files. The directory remembers that, because

@@ -111,6 +111,7 @@ impl Disk {
             is_unsaved: content.is_unsaved,
             is_vouched_for: false,
             needs_choice: false,
+            is_added: false,
             proof: content.proof.clone(),
             mount: self.mount(),
             sent_ns: Vec::new(),

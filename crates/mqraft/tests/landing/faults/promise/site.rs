@@ -29,7 +29,8 @@ const REPAIR: &str = r#"umask 022; mkdir -p bin etc tmp lib/door; cd lib
     put check 'test ! -e /var/lib/refused && exec mosquitto_pub -p 1890 -t up -n'
     put promote 'test ! -e /var/lib/relay-stuck'
     put demote true
-    rm -f unplugged hung refused relay-stuck; [ -e door/started ] || date > door/started; chmod 755 door
+    rm -f unplugged hung refused relay-stuck; chmod 755 door
+    [ -e door/started ] || { mkdir -p door/.mqraft; touch door/.mqraft/follows; date > door/started; }
     ip link show eth1 || ip link add eth1 type veth peer name $PORT netns $SWITCH
     ip -n $SWITCH link set $PORT master devices up; ip link set eth1 up"#;
 

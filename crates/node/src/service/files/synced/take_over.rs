@@ -75,6 +75,9 @@ impl SyncedDir {
                 .copier
                 .writer(marker_ns, survey.records.left_out.clone(), Some(fence))
         });
+        if let Some(copy) = upload.current.as_mut().filter(|_| survey.is_chosen) {
+            copy.head.disown_writers();
+        }
         match upload.record_takeover(survey.changes_hands, writer).await {
             Ok(()) => self.copier.resume(Some(upload)),
             // A full state stops the copies, not the service.
