@@ -1,8 +1,8 @@
 # The program alone: docker build -t mqraft -f contrib/docker/Dockerfile .
-FROM rust:1-slim-bookworm AS build
+FROM rust:1-bookworm AS build
 WORKDIR /src
 COPY . .
-RUN cargo build --locked --profile dist -p mqraft
+RUN cargo build --locked --profile dist -p mqraft && packages/release/notices.py /notices
 
 FROM debian:bookworm-slim
 RUN apt-get update \
@@ -11,6 +11,7 @@ RUN apt-get update \
     && useradd --system --uid 999 --user-group --home-dir /var/lib/mqraft mqraft \
     && install -d -o mqraft -g mqraft -m 700 /var/lib/mqraft
 COPY --from=build /src/target/dist/mqraft /usr/local/bin/
+COPY --from=build /src/LICENSE-APACHE /src/LICENSE-MIT /notices/* /usr/share/doc/mqraft/
 USER mqraft
 ENV MQRAFT_DATA_DIR=/var/lib/mqraft
 VOLUME /var/lib/mqraft
