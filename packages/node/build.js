@@ -50,8 +50,8 @@ function build() {
 
 /** The library for this system, which is built unless MQRAFT_BUILT has it. */
 function builtLibrary() {
-  const extension = process.platform === 'darwin' ? 'dylib' : 'so';
-  return path.join(process.env.MQRAFT_BUILT ?? build(), `libraft_over_mqtt_node.${extension}`);
+  const names = { darwin: 'libraft_over_mqtt_node.dylib', win32: 'raft_over_mqtt_node.dll' };
+  return path.join(process.env.MQRAFT_BUILT ?? build(), names[process.platform] ?? 'libraft_over_mqtt_node.so');
 }
 
 if (require.main === module) {

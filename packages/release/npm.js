@@ -7,6 +7,8 @@ const os = require('node:os');
 const path = require('node:path');
 const { readme, repository, root } = require('./readme.js');
 
+const isWindows = process.platform === 'win32';
+
 /**
  * Packs a package into `folder`, and prints the file's name.
  * @param {string} folder
@@ -22,13 +24,15 @@ function pack(folder, { source, manifest, files, isNative }) {
   try {
     for (const [file, name] of files) fs.cpSync(file, path.join(staging, name), { recursive: true });
     for (const name of ['LICENSE-APACHE', 'LICENSE-MIT']) fs.cpSync(path.join(root, name), path.join(staging, name));
-    if (isNative) execFileSync('python3', [path.join(__dirname, 'notices.py'), staging], { stdio: 'inherit' });
+    const python = isWindows ? 'python' : 'python3';
+    if (isNative) execFileSync(python, [path.join(__dirname, 'notices.py'), staging], { stdio: 'inherit' });
     fs.writeFileSync(path.join(staging, 'README.md'), readme(path.join(source, 'README.md')));
     const origin = repository && { type: 'git', url: `git+${repository}.git` };
     const packed = { ...manifest, repository: origin, scripts: undefined, files: undefined };
     fs.writeFileSync(path.join(staging, 'package.json'), `${JSON.stringify(packed, null, 2)}\n`);
-    const words = ['pack', '--loglevel=error', '--pack-destination', path.resolve(folder)];
-    execFileSync('npm', words, { cwd: staging, stdio: 'inherit' });
+    // On Windows npm is a batch file, which needs a shell. So the path is not an argument.
+    const env = { ...process.env, npm_config_pack_destination: path.resolve(folder) };
+    execFileSync('npm', ['pack', '--loglevel=error'], { cwd: staging, stdio: 'inherit', env, shell: isWindows });
   } finally {
     fs.rmSync(staging, { recursive: true });
   }

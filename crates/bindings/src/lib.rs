@@ -31,6 +31,7 @@ mod request;
 mod runtime;
 mod secrets;
 mod session;
+#[cfg_attr(windows, path = "signals_windows.rs")]
 pub mod signals;
 mod silence;
 mod stall;
@@ -44,7 +45,7 @@ pub use failure::{Failure, Spelling};
 pub use messaging::MessageInfo;
 pub use node::NodeState;
 pub use options::{HandOverOptions, OneOrMany, Options, SwitchOr};
-pub use raft_over_mqtt::__private::Language;
+pub use raft_over_mqtt::__private::{Language, dir_named};
 pub use request::Request;
 pub use session::SessionEvent;
 

@@ -10,6 +10,7 @@ pub use crate::json_api::{JsonApi, JsonChanges, JsonReply};
 pub use crate::log::outage::Outage;
 pub use crate::log::stderr::WarningLimit;
 pub use crate::runtime::abandoned::remove_abandoned;
+pub use crate::runtime::default_dir::dir_named;
 pub use crate::runtime::fence::fence_process_group;
 #[cfg(all(unix, feature = "sync-dir"))]
 pub use crate::service::files::{Pause, Program, choose_files, mark_added};

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use raft::Time;
+#[cfg(unix)]
 use rustix::time::{ClockId, clock_gettime};
 
 /// Reads the clock on which leases are measured: microseconds since boot, including time in suspend.
@@ -20,12 +21,26 @@ pub fn now() -> Time {
 
 /// Reads the clock on which leases are measured.
 ///
-/// On this platform it may stop during suspend or be slewed. `docs/cli.md` states the resulting limits.
-#[cfg(not(any(target_os = "linux", target_os = "android")))]
+/// On macOS it counts time asleep, unlike `Instant`. It may be slewed, and on other systems it may stop during suspend.
+/// `docs/cli.md` states the resulting limits.
+#[cfg(all(unix, not(any(target_os = "linux", target_os = "android"))))]
 pub fn now() -> Time {
     Time(nanos(ClockId::Monotonic).max(0).unsigned_abs() / 1_000)
 }
 
+/// Reads the clock on which leases are measured. Readings of different processes cannot be compared.
+///
+/// `Instant` reads `QueryPerformanceCounter`, which counts time in standby and hibernation, and is never slewed.
+#[cfg(windows)]
+pub fn now() -> Time {
+    /// Keeps zero in the past, as on a clock that starts at boot.
+    const FIRST_READING: Time = Time(86_400_000_000);
+    static STARTED: std::sync::LazyLock<std::time::Instant> =
+        std::sync::LazyLock::new(std::time::Instant::now);
+    FIRST_READING + STARTED.elapsed()
+}
+
+#[cfg(unix)]
 fn nanos(clock: ClockId) -> i64 {
     let time = clock_gettime(clock);
     time.tv_sec

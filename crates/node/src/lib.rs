@@ -58,6 +58,13 @@
 //! Paths such as `docs/cli.md` refer to the manual in this crate's repository.
 
 #![warn(missing_debug_implementations, unnameable_types)]
+#![cfg_attr(
+    windows,
+    allow(
+        dead_code,
+        reason = "clients through a node and synced directories need Unix"
+    )
+)]
 
 #[doc(hidden)]
 pub mod __private;
@@ -87,6 +94,7 @@ mod files;
 mod handle;
 mod integrations;
 mod json_api;
+#[cfg(unix)]
 mod local_socket;
 mod log;
 mod metrics;
@@ -94,6 +102,7 @@ mod recipes;
 mod runtime;
 mod settings;
 mod state;
+mod sys;
 mod terms;
 mod timeout;
 

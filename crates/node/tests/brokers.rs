@@ -116,6 +116,7 @@ impl Writer {
 /// twice, and no node campaigns.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: .ci/campaign tests"]
+#[cfg(unix)]
 async fn any_of_three_brokers_may_go() {
     let mut plant = Plant::start(3).await;
     let before = plant.led().await;

@@ -256,7 +256,7 @@ fn last_number(line: &str) -> u64 {
 
 /// Where the examples are. A run of all tests has built them with the same library; a run of these
 /// alone may not have, and then they are built now.
-fn built() -> &'static PathBuf {
+pub(crate) fn built() -> &'static PathBuf {
     static BUILT: OnceLock<PathBuf> = OnceLock::new();
     BUILT.get_or_init(|| {
         let test = std::env::current_exe().expect("a path");
@@ -272,7 +272,12 @@ fn built() -> &'static PathBuf {
         let sources = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../examples");
         let is_built = NAMES.iter().all(|name| {
             let source = changed(&sources.join(format!("{name}.rs")));
-            changed(&examples.join(name)) >= source && source.is_some()
+            changed(
+                &examples
+                    .join(name)
+                    .with_extension(std::env::consts::EXE_EXTENSION),
+            ) >= source
+                && source.is_some()
         });
         if !is_built {
             let mut cargo = Command::new(env!("CARGO"));

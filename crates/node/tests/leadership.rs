@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use raft_over_mqtt::{Leadership, LeadershipToken, RaftNode};
-use rustix::time::{ClockId, clock_gettime};
 use testkit::{Broker, TempDir};
 
 use crate::common::{NAMES, SOON, mqtt, start_all, until, voter, within};
@@ -118,6 +117,7 @@ fn a_hand_over_waits_for_the_guard() {
 
 /// A leader without a handle leaves. While it waits for a caller that still acts on the lease it sleeps,
 /// as do all that wait.
+#[cfg(unix)]
 #[test]
 fn an_abandoned_leader_waits_without_work() {
     // On one thread, so that its processor time is the nodes' and not that of other tests.
@@ -127,7 +127,7 @@ fn an_abandoned_leader_waits_without_work() {
         drop(plant.nodes.remove(n));
         within(SOON, held.lost()).await;
         let worked = || {
-            let time = clock_gettime(ClockId::ThreadCPUTime);
+            let time = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
             Duration::try_from(time).expect("it does not go back")
         };
         let before = worked();

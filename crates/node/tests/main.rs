@@ -1,5 +1,7 @@
 //! Tests the library's public API against real brokers.
 
+#![cfg_attr(windows, allow(unused, reason = "the helpers of tests that need Unix"))]
+
 mod blocking;
 mod bridged;
 mod broadcast;
@@ -26,6 +28,9 @@ mod services;
 mod state;
 mod state_machine;
 mod testing;
+#[cfg(unix)]
 mod through_node;
 mod two_clusters;
 mod watches;
+#[cfg(target_os = "linux")]
+mod wine;

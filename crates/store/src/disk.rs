@@ -7,11 +7,11 @@
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io;
-use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt, fchown};
 use std::path::{Path, PathBuf};
 
 use crate::error::replaced;
 use crate::files;
+use crate::sys::{self, FileExt, leave_to_owner};
 
 /// One flat directory of files.
 pub trait Disk {
@@ -132,7 +132,7 @@ impl RealDisk {
             fs::create_dir_all(&path)?;
             // The new name is durable only once its parent is; deeper ancestors are the operator's.
             if let Some(parent) = fs::canonicalize(&path)?.parent() {
-                File::open(parent)?.sync_all()?;
+                sys::sync_dir(parent)?;
             }
         }
         Ok(RealDisk {
@@ -206,17 +206,10 @@ impl RealDisk {
         self.lock.is_none() && fs::read(self.path.join(LOCK)).is_ok_and(|mark| mark == IN_USE)
     }
 
-    /// Opens a file, made where there is none. All that users store stands in such files, so only their owner can
-    /// read them.
-    fn make(&self, name: &str, truncate: bool) -> io::Result<File> {
+    /// Opens a file, and creates it if it does not exist.
+    fn make(&self, name: &str, options: &mut OpenOptions) -> io::Result<File> {
         let path = self.path.join(name);
-        let file = OpenOptions::new()
-            .read(true)
-            .write(true)
-            .create(true)
-            .truncate(truncate)
-            .mode(0o600)
-            .open(&path)?;
+        let file = options.read(true).write(true).create(true).open(&path)?;
         // Where that is not allowed, it stays root's.
         let _ = leave_to_owner(&file, &path);
         Ok(file)
@@ -231,27 +224,11 @@ impl RealDisk {
         let Some(lock) = &self.lock else {
             return Ok(());
         };
-        let file_id = |file: &fs::Metadata| (file.dev(), file.ino());
-        let locked = file_id(&lock.metadata()?);
-        match fs::metadata(self.path.join(LOCK)) {
-            Ok(found) if file_id(&found) == locked => Ok(()),
+        match sys::is_lock_at(lock, &self.path.join(LOCK)) {
+            Ok(true) => Ok(()),
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
             _ => Err(replaced()),
         }
-    }
-}
-
-/// Gives the file at `path`, where it is root's, to the owner of its directory: a service with a user of its own could
-/// not read it otherwise.
-///
-/// # Errors
-/// What the disk says, [`io::ErrorKind::PermissionDenied`] where only root may do so.
-pub fn leave_to_owner(file: &File, path: &Path) -> io::Result<()> {
-    let path = std::path::absolute(path)?;
-    let owner = path.parent().unwrap_or(&path).metadata()?;
-    match file.metadata()?.uid() == 0 && owner.uid() != 0 {
-        true => fchown(file, Some(owner.uid()), Some(owner.gid())),
-        false => Ok(()),
     }
 }
 
@@ -277,7 +254,7 @@ impl Disk for RealDisk {
 
     fn lock(&mut self) -> io::Result<()> {
         self.check_directory()?;
-        let file = self.make(LOCK, false)?;
+        let file = self.make(LOCK, &mut sys::lock_options())?;
         match file.try_lock() {
             Ok(()) => {
                 // Only a hint for the log of the next process: a full disk need not take it.
@@ -312,23 +289,23 @@ impl Disk for RealDisk {
 
     fn create(&self, name: &str) -> io::Result<RealFile> {
         self.check_directory()?;
-        let file = self.make(name, true)?;
+        let file = self.make(name, sys::data_options().truncate(true))?;
         Ok(RealFile { file })
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         self.check_directory()?;
-        fs::rename(self.path.join(from), self.path.join(to))
+        sys::rename(self.path.join(from), self.path.join(to))
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
         self.check_directory()?;
-        fs::remove_file(self.path.join(name))
+        sys::remove_file(self.path.join(name))
     }
 
     fn sync_dir(&self) -> io::Result<()> {
         self.check_directory()?;
-        File::open(&self.path)?.sync_all()
+        sys::sync_dir(&self.path)
     }
 }
 
@@ -361,8 +338,11 @@ mod tests {
     use super::*;
 
     /// As when root restores a snapshot into the directory of a service.
+    #[cfg(unix)]
     #[test]
     fn files_are_for_the_owner_of_the_directory_alone() {
+        use std::os::unix::fs::MetadataExt;
+
         let dir = tempfile::tempdir().expect("a directory");
         let is_root = fs::metadata(dir.path()).expect("it is there").uid() == 0;
         let owner = match is_root {

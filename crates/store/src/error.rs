@@ -152,15 +152,12 @@ pub(crate) fn replaced() -> io::Error {
     )
 }
 
-/// What a disk says of a sector that it cannot read: EIO, which has no [`io::ErrorKind`].
-const INPUT_OUTPUT: i32 = 5;
-
 /// What to do about an error of the disk; `usual` where the error does not tell.
 fn advice(operation: &str, error: &io::Error, usual: &'static str) -> &'static str {
     if error.kind() == io::ErrorKind::StaleNetworkFileHandle {
         return "start it again once all disks are mounted";
     }
-    if operation == "read" && error.raw_os_error() == Some(INPUT_OUTPUT) {
+    if operation == "read" && error.raw_os_error() == Some(crate::sys::UNREADABLE) {
         return "do not delete single files; replace the disk, and let this node rejoin with an empty directory";
     }
     usual
@@ -235,12 +232,12 @@ mod tests {
             let error = failed.doing(operation, "wal-1").expect_err("an error");
             OpenError::from(error).to_string()
         };
-        let unreadable_sector = said("read", INPUT_OUTPUT);
+        let unreadable_sector = said("read", crate::sys::UNREADABLE);
         assert!(
             unreadable_sector.contains("replace the disk"),
             "{unreadable_sector}"
         );
-        for other in [said("read", 13), said("open", INPUT_OUTPUT)] {
+        for other in [said("read", 13), said("open", crate::sys::UNREADABLE)] {
             assert!(other.contains("then start again"), "{other}");
         }
     }

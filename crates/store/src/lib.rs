@@ -64,11 +64,13 @@ mod saving;
 mod segment;
 mod snapshot;
 mod store;
+mod sys;
 
 pub use crash::{Counts, CrashDisk, CrashFile, Crashed};
-pub use disk::{Disk, DiskFile, RealDisk, RealFile, leave_to_owner};
+pub use disk::{Disk, DiskFile, RealDisk, RealFile};
 pub use error::{OpenError, WriteError};
 pub use give_up::give_up;
 pub use identity::Identity;
 pub use recover::TornTail;
 pub use store::{Recovered, Store, StoreOptions};
+pub use sys::{leave_to_owner, rename};

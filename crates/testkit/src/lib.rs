@@ -28,13 +28,14 @@ mod nats;
 pub mod packet;
 mod plain_client;
 mod port;
-#[cfg(feature = "program")]
+#[cfg(all(unix, feature = "program"))]
 mod program;
 mod proxy;
 mod rabbitmq;
 mod server;
 mod skip;
 mod slow_disk;
+mod sys;
 mod text;
 mod turn;
 mod wait;
@@ -51,7 +52,7 @@ pub use namespace::Namespace;
 pub use nats::{Nats, nats_or_skip};
 pub use plain_client::{Message, PlainClient};
 pub use port::free_port;
-#[cfg(feature = "program")]
+#[cfg(all(unix, feature = "program"))]
 pub use program::*;
 pub use proxy::SlowPath;
 pub use rabbitmq::{RabbitMq, rabbitmq_or_skip};

@@ -106,7 +106,7 @@ impl Nats {
     /// Shuts the broker down in good order.
     pub fn terminate(&mut self) {
         if let Some(server) = self.server.take() {
-            server.end_with(rustix::process::Signal::INT);
+            server.end_with(crate::sys::Signal::INT);
         }
     }
 

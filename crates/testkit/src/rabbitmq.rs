@@ -167,7 +167,7 @@ impl RabbitMq {
     /// Shuts the broker down in good order.
     pub fn terminate(&mut self) {
         if let Some(server) = self.broker.take() {
-            server.end_with(rustix::process::Signal::TERM);
+            server.end_with(crate::sys::Signal::TERM);
         }
     }
 

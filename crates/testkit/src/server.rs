@@ -2,14 +2,12 @@
 
 use std::fs::File;
 use std::net::{Ipv4Addr, SocketAddr, TcpStream};
-use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal, kill_process_group};
-
 use crate::skip::skip;
+use crate::sys::{self, Signal};
 
 /// Becomes the server, beside a watcher that waits for the end of the test. The test holds the other
 /// end of standard input, which closes however the test ends, also by SIGKILL; the watcher then kills
@@ -38,8 +36,7 @@ impl Server {
             };
         }
         let output = || log.try_clone().expect("share the log file");
-        let child = watched
-            .process_group(0)
+        let child = sys::in_new_group(&mut watched)
             .stdin(Stdio::piped())
             .stdout(output())
             .stderr(output())
@@ -50,8 +47,7 @@ impl Server {
 
     /// Sends the signal to the server alone, and waits until it has ended.
     pub(crate) fn end_with(mut self, signal: Signal) {
-        rustix::process::kill_process(Pid::from_child(&self.child), signal)
-            .expect("a running server");
+        sys::end(&mut self.child, signal);
         assert!(
             crate::wait_for(2 * crate::PATIENCE, || self.has_ended()),
             "the server did not end"
@@ -65,8 +61,7 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
-        let leader = i32::try_from(self.child.id()).ok().and_then(Pid::from_raw);
-        let _ = kill_process_group(leader.expect("a process id"), Signal::KILL);
+        sys::kill_group(&mut self.child);
         let _ = self.child.wait();
     }
 }
@@ -90,7 +85,7 @@ pub(crate) fn find_program(name: &str) -> Option<PathBuf> {
     std::env::split_paths(&path)
         .chain(["/usr/sbin", "/usr/local/sbin", "/usr/bin"].map(PathBuf::from))
         .map(|dir| dir.join(name))
-        .find(|path| path.is_file())
+        .find(|path| cfg!(unix) && path.is_file())
 }
 
 pub(crate) fn accepts(port: u16) -> bool {

@@ -37,8 +37,8 @@ pub fn skip(why: &str) {
 
 /// True if the shell command `probe` succeeds; else skips the test, which `needs` what is missing.
 fn probe_or_skip(probe: &str, needs: &str) -> bool {
-    let probed = Command::new("/bin/sh").args(["-c", probe]).output();
-    let is_present = probed.is_ok_and(|probed| probed.status.success());
+    let run = || Command::new("/bin/sh").args(["-c", probe]).output();
+    let is_present = cfg!(unix) && run().is_ok_and(|probed| probed.status.success());
     if !is_present {
         skip(&format!("no {needs} in PATH"));
     }

@@ -4,6 +4,7 @@ const { createHash } = require('node:crypto');
 const fs = require('node:fs');
 const os = require('node:os');
 const path = require('node:path');
+const { load } = require('./native.js');
 
 const OURS = 'node-raft-over-mqtt';
 
@@ -24,6 +25,8 @@ const isInstalled = (file) => file.split(path.sep).includes('node_modules');
 
 /** @type {(folder: string) => string} A folder of this user alone, in one that all users may write. */
 function privateFolder(folder) {
+  // On Windows each user has a temporary folder.
+  if (!process.getuid) return path.join(folder, OURS);
   const own = path.join(folder, `${OURS}-${process.getuid()}`);
   fs.mkdirSync(own, { recursive: true, mode: 0o700 });
   const found = fs.lstatSync(own);
@@ -37,13 +40,15 @@ function privateFolder(folder) {
  * @returns {Generator<string>}
  */
 function* dataDirs(name) {
+  const { dirNamed } = load();
   const program = programFolder();
   const own = createHash('sha256').update(program).digest('hex').slice(0, 16);
-  const state = () => process.env.XDG_STATE_HOME || path.join(os.homedir(), '.local', 'state');
+  const local = process.platform === 'win32' && process.env.LOCALAPPDATA;
+  const state = () => process.env.XDG_STATE_HOME || local || path.join(os.homedir(), '.local', 'state');
   const besideMain = path.resolve(path.dirname(mainFile()), '.raft');
   const folders = [
     // A node that has its data beside the launcher keeps it.
-    () => fs.existsSync(path.join(besideMain, name, 'identity')) && besideMain,
+    () => fs.existsSync(path.join(dirNamed(besideMain, name), 'identity')) && besideMain,
     () => !isInstalled(program) && path.join(program, '.raft'),
     () => path.join(state(), OURS, own),
     () => path.join(privateFolder(os.tmpdir()), own),
@@ -61,7 +66,7 @@ function writable(find, name) {
   try {
     const folder = find();
     if (!folder) return undefined;
-    const dir = path.join(folder, name);
+    const dir = load().dirNamed(folder, name);
     if (!fs.existsSync(dir)) fs.mkdirSync(folder, { recursive: true });
     fs.accessSync(fs.existsSync(dir) ? dir : folder, fs.constants.W_OK);
     return dir;

@@ -35,8 +35,8 @@ function onSignals({ endNow, endWhenDone }) {
     endNow();
     globalThis[copies]--;
     for (const one of SIGNALS) process.off(one, onSignal);
-    // The first process of a container does not end by a signal.
-    if (process.pid === 1) process.exit(128 + constants.signals[signal]);
+    // The first process of a container does not end by a signal, and Windows cannot send one.
+    if (process.pid === 1 || process.platform === 'win32') process.exit(128 + constants.signals[signal]);
     process.kill(process.pid, signal);
   };
   const noteOwners = () => {

@@ -122,6 +122,14 @@ pub fn generate_key() -> napi::Result<String> {
     bindings::generate_key().map_err(|failure| Error::from_reason(failure.message))
 }
 
+/// The directory in `folder` for the node of this name.
+#[napi]
+pub fn dir_named(folder: String, name: String) -> String {
+    bindings::dir_named(folder.as_ref(), &name)
+        .display()
+        .to_string()
+}
+
 /// Has this signal end the process if [`signal_handled`] is not called for it soon.
 ///
 /// # Errors

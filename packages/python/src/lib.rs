@@ -6,10 +6,10 @@
 //! Answers are queued, and a socket wakes the event loop to collect them. Rust threads never call
 //! into Python, because that would crash an interpreter that is shutting down.
 
+mod sys;
+
 use std::collections::VecDeque;
 use std::io::{Read, Write};
-use std::os::fd::AsRawFd;
-use std::os::unix::net::UnixStream;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -38,7 +38,7 @@ type Answers = Arc<Mutex<VecDeque<Reply>>>;
 struct Engine {
     engine: Arc<bindings::Engine>,
     answers: Answers,
-    wakes: UnixStream,
+    wakes: sys::Socket,
     process: u32,
 }
 
@@ -55,7 +55,7 @@ impl Drop for Engine {
 impl Engine {
     #[new]
     fn new() -> PyResult<Engine> {
-        let (wakes, wake) = UnixStream::pair()?;
+        let (wakes, wake) = sys::socket_pair()?;
         wakes.set_nonblocking(true)?;
         wake.set_nonblocking(true)?;
         let answers = Answers::default();
@@ -75,8 +75,8 @@ impl Engine {
     }
 
     /// What becomes readable when there are answers.
-    fn fileno(&self) -> i32 {
-        self.wakes.as_raw_fd()
+    fn fileno(&self) -> sys::RawSocket {
+        sys::raw(&self.wakes)
     }
 
     /// Begins a request and returns its number.

@@ -1,6 +1,7 @@
 """Publishing, subscribing and consumers."""
 
 import asyncio
+import threading
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -81,3 +82,23 @@ def test_a_stop_on_the_consumers_own_thread_lets_the_handler_finish(own_broker):
         node.publish("in", "last", qos=0)
         consumer.result(30)
     assert finished == [b"last"]
+
+
+def test_on_an_event_loop_that_cannot_watch_a_socket_as_on_windows(own_broker):
+    class Loop(asyncio.SelectorEventLoop):
+        def add_reader(self, *_):
+            raise NotImplementedError
+
+    async def main():
+        async with RaftClient(own_broker.url, insecure=True) as client:
+            messages = await client.subscribe("a")
+            for number in range(20):
+                await client.publish("a", str(number))
+                assert int((await anext(messages)).payload) == number
+
+    loop = Loop()
+    loop.run_until_complete(asyncio.wait_for(main(), 60))
+    [watcher] = (thread for thread in threading.enumerate() if thread.name == "raft-answers")
+    loop.close()
+    watcher.join(30)
+    assert not watcher.is_alive()

@@ -5,22 +5,13 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use socket2::{Domain, SockAddr, Socket, Type};
-use tokio::net::UnixStream;
 
 use super::login::{self, Failure, Login, Pass, Role};
+use super::sys::{LocalStream, local_addresses};
 use crate::addresses::{Avoided, race, resolve};
 use crate::options::Options;
 use crate::reason::DisconnectReason;
 use crate::stream::{ByteStream, Eager};
-
-/// How many nodes on one machine can have a local socket of the same name.
-const PLACES: usize = 8;
-
-/// The abstract addresses that the nodes of this machine try in turn for this name. Only Linux has such addresses.
-pub(super) fn local_addresses(name: &str) -> impl Iterator<Item = String> {
-    let places = if cfg!(target_os = "linux") { PLACES } else { 0 };
-    (0..places).map(move |place| format!("\0{name}-{place}"))
-}
 
 /// Whether any process of this machine has a local socket of this name. It does not wait.
 pub fn is_listening(name: &str) -> bool {
@@ -46,7 +37,7 @@ pub(crate) async fn as_client(
     let addresses = names.flat_map(|name| local_addresses(name)).collect();
     race(addresses, |address| async move {
         let node = "this machine's node";
-        let stream = UnixStream::connect(address).await;
+        let stream = LocalStream::connect(address).await;
         let mut stream = stream.map_err(|source| DisconnectReason::Unreachable {
             address: node.to_owned(),
             source: Arc::new(source),

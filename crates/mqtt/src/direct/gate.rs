@@ -10,12 +10,12 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use socket2::{Domain, Socket, Type};
-use tokio::net::{TcpListener, UnixListener};
+use tokio::net::TcpListener;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::dial::local_addresses;
 use super::login::{self, Login, Pass};
+use super::sys;
 use crate::stream::ByteStream;
 
 /// A login takes two round trips.
@@ -34,7 +34,7 @@ pub struct Listener(Kind);
 #[derive(Debug)]
 enum Kind {
     Tcp(TcpListener),
-    Local(UnixListener),
+    Local(sys::LocalListener),
 }
 
 /// A connection that has logged in.
@@ -54,7 +54,8 @@ impl Listener {
     /// When the address cannot be bound.
     pub fn tcp(address: SocketAddr) -> io::Result<(Listener, SocketAddr)> {
         let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
-        socket.set_reuse_address(true)?;
+        // On Windows this option would bind a port that another process listens on.
+        socket.set_reuse_address(cfg!(unix))?;
         if address.is_ipv6() {
             socket.set_only_v6(false)?;
         }
@@ -69,8 +70,7 @@ impl Listener {
     /// Listens for clients on this machine that know the name; `None` where the system has no such sockets, or too many
     /// other nodes use the name.
     pub fn local(name: &str) -> Option<Listener> {
-        let listener = local_addresses(name).find_map(|address| UnixListener::bind(address).ok());
-        listener.map(Kind::Local).map(Listener)
+        sys::listen(name).map(Kind::Local).map(Listener)
     }
 
     async fn accept(&self) -> io::Result<(Box<dyn ByteStream>, Option<IpAddr>)> {

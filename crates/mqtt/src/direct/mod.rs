@@ -25,6 +25,7 @@ mod hub;
 pub(crate) mod login;
 mod packets;
 mod router;
+mod sys;
 #[cfg(test)]
 mod tests;
 

@@ -10,6 +10,7 @@ mod engine;
 mod forget;
 mod nodes;
 mod own_node;
+#[cfg(unix)]
 mod relay;
 pub(crate) mod remote;
 mod survey;
@@ -23,7 +24,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use replica::{Change, KeyRing, Members, Reading, Survey};
-use tokio::net::UnixStream;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
 use crate::boxed::Boxed;
@@ -38,7 +38,6 @@ use crate::state::kv::{Asks, FirstAnswer, Kv};
 use crate::state::renewals::Renewals;
 use crate::timeout::Timeout;
 use engine::{Contact, Engine, Observed, Target};
-use relay::Relay;
 use survey::Surveyor;
 use task::{Order, Task};
 
@@ -116,8 +115,9 @@ impl Client {
     ///
     /// # Errors
     /// Fails if an argument is invalid, or if the node did not answer within `timeout`.
+    #[cfg(unix)]
     pub async fn through_node(
-        socket: UnixStream,
+        socket: tokio::net::UnixStream,
         mqtt: Mqtt,
         prefix: &str,
         cluster: &str,
@@ -136,7 +136,7 @@ impl Client {
     }
 
     fn connecting<'a>(
-        node: Option<UnixStream>,
+        node: Option<crate::sys::LocalStream>,
         mqtt: Mqtt,
         prefix: &'a str,
         cluster: &'a str,
@@ -161,8 +161,9 @@ impl Client {
             let (orders, ordered) = mpsc::unbounded_channel();
             let observed = Observed::default();
             let timeout = match node {
+                #[cfg(unix)]
                 Some(socket) => {
-                    let relay = Relay::connect(socket, target, observed.clone()).await?;
+                    let relay = relay::Relay::connect(socket, target, observed.clone()).await?;
                     tokio::spawn(relay.run(asked, ordered));
                     timeout.fitted_to(observed.commit_time.get() / 2)
                 }

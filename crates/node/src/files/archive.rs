@@ -110,7 +110,7 @@ pub fn replace_file(path: impl AsRef<Path>, bytes: &[u8]) -> Result<()> {
     let partial = path.with_file_name(name);
     let written = write_new(&partial, bytes)
         .and_then(|()| take_over_rights(path, &partial))
-        .and_then(|()| fs::rename(&partial, path));
+        .and_then(|()| store::rename(&partial, path));
     if written.is_err() {
         // Only to give its space back; the first error says more.
         let _ = fs::remove_file(&partial);

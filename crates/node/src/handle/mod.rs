@@ -8,6 +8,7 @@ pub(crate) mod builder;
 mod elect;
 pub(crate) mod lead;
 pub(crate) mod leadership;
+#[cfg(unix)]
 mod local_clients;
 pub(crate) mod node;
 pub(crate) mod observer;

@@ -59,6 +59,11 @@ fn remove_if(folder: &Path, is_disposable: fn(&Path) -> bool) {
             && is_disposable(&dir.path)
         {
             let _ = fs::remove_dir_all(&dir.path);
+            if cfg!(windows) {
+                // Some file systems remove the lock file only when it is closed.
+                drop(lock);
+                let _ = fs::remove_dir(&dir.path);
+            }
         }
     }
 }

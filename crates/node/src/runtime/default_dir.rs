@@ -1,14 +1,13 @@
 //! The data directory of a node that was not given one.
 
-use std::fs::{self, DirBuilder};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt};
+use std::fs;
 use std::path::{Path, PathBuf};
 
 use replica::KeysOnDisk;
-use rustix::fs::Access;
 
 use crate::error::{Error, Result};
 use crate::files::archive;
+use crate::sys;
 
 const OURS: &str = "raft-over-mqtt";
 
@@ -20,24 +19,16 @@ const MAX_SIBLINGS: usize = 8;
 
 /// Returns a directory in the user's state folder, or in a temporary folder if there is no state folder to write to.
 pub(super) fn choose(broker: &mqtt::BrokerUrl, topic_root: &str, node: &str) -> Result<PathBuf> {
-    let variable = |name| std::env::var_os(name).map(PathBuf::from);
-    let homes = [
-        variable("XDG_STATE_HOME"),
-        std::env::home_dir().map(|home| home.join(".local/state")),
-        // systemd sets this for a unit with `StateDirectory=`, whose user may have no home.
-        variable("STATE_DIRECTORY"),
-    ];
-    let homes = homes
+    let configured = std::env::var_os("XDG_STATE_HOME").map(PathBuf::from);
+    let cluster = folder_name(broker, topic_root);
+    configured
         .into_iter()
-        .flatten()
-        .filter(|home| home.is_absolute());
-    let shared = [std::env::temp_dir(), PathBuf::from("/dev/shm")];
-    let below = Path::new(&folder_name(broker, topic_root)).join(node);
-    homes
+        .chain(sys::state_homes())
+        .filter(|home| home.is_absolute())
         .map(|home| home.join(OURS))
-        .chain(shared.iter().filter_map(|folder| private_folder(folder)))
-        .map(|folder| folder.join(&below))
-        .find(|dir| is_writable(dir))
+        .chain(sys::private_temp_folders(OURS))
+        .map(|folder| dir_named(&dir_named(&folder, &cluster), node))
+        .find(|dir| sys::is_writable(dir))
         .ok_or(Error::Missing(
             "a node needs a data directory, and neither the home directory nor the temporary one is writable: set one, or set XDG_STATE_HOME",
         ))
@@ -47,7 +38,7 @@ pub(super) fn choose(broker: &mqtt::BrokerUrl, topic_root: &str, node: &str) -> 
 pub(super) fn create_parents(dir: &Path) {
     if let Some(parent) = dir.parent() {
         // Opening the directory reports any failure.
-        let _ = DirBuilder::new().recursive(true).mode(0o700).create(parent);
+        let _ = sys::create_private_dirs(parent);
     }
 }
 
@@ -79,20 +70,30 @@ fn folder_name(broker: &mqtt::BrokerUrl, topic_root: &str) -> String {
     plain.take(MAX_FOLDER).collect()
 }
 
-/// Whether this user can write to the directory, or create it.
-fn is_writable(dir: &Path) -> bool {
-    let existing = dir.ancestors().find(|path| path.exists());
-    existing.is_some_and(|path| path.is_dir() && rustix::fs::access(path, Access::WRITE_OK).is_ok())
+/// Returns the directory in `folder` for the name of a node or a cluster. Different names get different directories, even
+/// on macOS and Windows, whose file systems ignore case. An existing directory of exactly this name is kept.
+pub fn dir_named(folder: &Path, name: &str) -> PathBuf {
+    let exists =
+        || fs::read_dir(folder).is_ok_and(|found| found.flatten().any(|it| it.file_name() == name));
+    match cfg!(any(windows, target_vendor = "apple")) && !exists() {
+        true => folder.join(portable_name(name)),
+        false => folder.join(name),
+    }
 }
 
-/// Creates a folder for this user alone inside one that all users can write. Refuses one that another user has prepared.
-fn private_folder(shared: &Path) -> Option<PathBuf> {
-    let user = rustix::process::geteuid().as_raw();
-    let folder = shared.join(format!("{OURS}-{user}"));
-    // It may exist already. The checks below cover every other failure.
-    let _ = DirBuilder::new().mode(0o700).create(&folder);
-    let found = fs::symlink_metadata(&folder).ok()?;
-    (found.is_dir() && found.uid() == user && found.mode() & 0o022 == 0).then_some(folder)
+/// Puts a checksum before a name that has capitals, ends in a dot, or is a device on Windows. No valid name has a `+`.
+fn portable_name(name: &str) -> String {
+    let stem = name.split('.').next().unwrap_or(name);
+    let stem = stem.trim_end_matches(|c: char| c.is_ascii_digit());
+    let is_device = ["con", "prn", "aux", "nul", "com", "lpt"].contains(&stem);
+    match is_device || name.ends_with('.') || name.contains(char::is_uppercase) {
+        true => format!(
+            "{:08x}+{}",
+            crc32fast::hash(name.as_bytes()),
+            name.trim_end_matches('.')
+        ),
+        false => name.to_owned(),
+    }
 }
 
 #[cfg(test)]
@@ -114,12 +115,29 @@ mod tests {
     }
 
     #[test]
-    fn a_link_in_a_shared_folder_is_not_used() {
-        let (shared, elsewhere) = (testkit::temp_dir(), testkit::temp_dir());
-        let own = private_folder(shared.path()).expect("a new folder");
-        assert!(is_writable(&own.join("not/there/yet")));
-        fs::remove_dir(&own).unwrap();
-        std::os::unix::fs::symlink(elsewhere.path(), &own).unwrap();
-        assert_eq!(private_folder(shared.path()), None);
+    fn similar_and_reserved_names_get_directories_of_their_own() {
+        let names = [
+            "GW",
+            "gw",
+            "Gw",
+            "gw.",
+            "gw..",
+            "nul",
+            "NUL",
+            "com1",
+            "con.example",
+        ];
+        let folded: std::collections::BTreeSet<_> =
+            names.map(|name| portable_name(name).to_lowercase()).into();
+        assert_eq!(folded.len(), names.len());
+        assert_eq!(portable_name("gw-1.example"), "gw-1.example");
+
+        let folder = testkit::temp_dir();
+        for name in names {
+            let dir = dir_named(folder.path(), name);
+            fs::create_dir(&dir).expect(name);
+            assert_eq!(dir_named(folder.path(), name), dir);
+        }
+        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), names.len());
     }
 }

@@ -8,6 +8,7 @@ use replica::Problem;
 use store::WriteError;
 
 use crate::files::set_aside;
+use crate::sys::free_space;
 
 /// How often the free space is read.
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -119,17 +120,6 @@ impl DiskWatch {
         let more = |failure: &Failure| self.free > failure.free.map(|free| free + FULL_BELOW);
         self.failure.as_ref().is_none_or(more)
     }
-}
-
-/// The bytes that this process may still write there: root may use what is reserved.
-fn free_space(dir: &Path) -> Option<u64> {
-    let disk = rustix::fs::statvfs(dir).ok()?;
-    let free = match rustix::process::geteuid().is_root() {
-        true => disk.f_bfree,
-        false => disk.f_bavail,
-    };
-    // Some file systems count nothing.
-    (disk.f_blocks > 0).then(|| free.saturating_mul(disk.f_frsize))
 }
 
 #[cfg(test)]

@@ -1,16 +1,16 @@
 //! Running the operator's fence command, on a thread of its own.
 
 use std::io::{BufRead, BufReader, Read};
-use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Signal, kill_process_group};
 use service::short_line;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+
+use crate::sys;
 
 /// How long a fence command may take.
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -110,7 +110,7 @@ fn run(
 ) -> Outcome {
     let mut shell = Command::new("/bin/sh");
     shell.args(["-c", SCRIPT, "fence", command]);
-    shell.env("MQRAFT_PEER", peer).process_group(0);
+    shell.env("MQRAFT_PEER", peer);
     shell.env("MQRAFT_FENCE_DELAY", delay.as_secs().to_string());
     shell
         .env_remove("MQRAFT_CLUSTER_KEY")
@@ -119,8 +119,7 @@ fn run(
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped());
-    let mut shell = shell
-        .spawn()
+    let mut shell = sys::spawn_group(&mut shell)
         .map_err(|error| Unconfirmed::Failed(format!("/bin/sh cannot be started: {error}")))?;
     PROCESS_GROUP.store(shell.id(), Ordering::SeqCst);
     let outcome = wait(&mut shell, timeout, is_cancelled);
@@ -145,7 +144,7 @@ fn wait(shell: &mut Child, timeout: Duration, is_cancelled: &AtomicBool) -> Outc
         Ok("") | Err(mpsc::RecvTimeoutError::Disconnected) => "it was killed".to_owned(),
         Ok(code) => format!("exit code {code}"),
         Err(mpsc::RecvTimeoutError::Timeout) => {
-            let _ = kill_process_group(Pid::from_child(shell), Signal::KILL);
+            let _ = sys::kill_group(shell);
             if is_cancelled.load(Ordering::SeqCst) {
                 return Err(Unconfirmed::Cancelled);
             }
@@ -186,7 +185,7 @@ fn last_line(pipe: Option<impl Read + Send + 'static>) -> mpsc::Receiver<String>
     receiver
 }
 
-#[cfg(test)]
+#[cfg(all(test, unix))]
 mod tests {
     use super::*;
 

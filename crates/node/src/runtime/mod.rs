@@ -7,7 +7,7 @@
 
 pub(crate) mod abandoned;
 mod broker_sessions;
-mod default_dir;
+pub(crate) mod default_dir;
 pub(crate) mod disk_watch;
 pub(crate) mod driver;
 pub(crate) mod fence;
@@ -18,5 +18,12 @@ pub(crate) mod start;
 mod status_publisher;
 pub(crate) mod system_state;
 mod timing;
+#[cfg(target_os = "linux")]
 pub(crate) mod volatile_dir;
+#[cfg(not(target_os = "linux"))]
+pub(crate) mod volatile_dir {
+    pub(crate) fn warning(_: &std::path::Path) -> Option<String> {
+        None
+    }
+}
 pub(crate) mod writer;

@@ -701,6 +701,9 @@ impl NodeBuilder {
             (None, Some(command)) if command.trim().is_empty() => {
                 return refused("the fence command is empty, and would confirm without switching anything off: give a command, or leave --fence out".to_owned());
             }
+            (None, Some(_)) if cfg!(windows) => {
+                return refused("a fence command needs a Unix shell, which Windows lacks: use --tiebreaker broker, or a witness".to_owned());
+            }
             (None, Some(_)) => Tiebreaker::Fence,
         };
         match self.frame_version < 3 {

@@ -20,6 +20,10 @@ pub(crate) fn boot() -> Option<u64> {
 }
 
 fn of_boot(detail: &str) -> Option<u64> {
+    // Each process has its own clock there, even if Wine shows it the files of Linux.
+    if cfg!(windows) {
+        return None;
+    }
     let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
     let digest = replica::sha256(format!("{boot}{detail}").as_bytes());
     digest.first_chunk().copied().map(u64::from_be_bytes)
@@ -27,6 +31,9 @@ fn of_boot(detail: &str) -> Option<u64> {
 
 /// Asks systemd, or else a System V init. Blocks for at most [`ANSWER_TIME`]; no answer counts as no.
 pub(crate) fn is_stopping() -> bool {
+    if cfg!(windows) {
+        return false;
+    }
     let (sender, answer) = mpsc::channel();
     let asking = std::thread::Builder::new().spawn(move || {
         let is_stopping = match output("systemctl", &["is-system-running"]) {

@@ -112,16 +112,10 @@ fn upper_layer_in(mounts: &str, path: &Path) -> Option<PathBuf> {
     options.find_map(|option| option.strip_prefix("upperdir=").map(unescaped))
 }
 
-#[cfg(target_os = "linux")]
 fn file_system(dir: &Path) -> Option<u32> {
     // The field's width and sign differ between systems; every type fits 32 bits.
     let kind = i128::from(rustix::fs::statfs(dir).ok()?.f_type);
     u32::try_from(kind & i128::from(u32::MAX)).ok()
-}
-
-#[cfg(not(target_os = "linux"))]
-fn file_system(_: &Path) -> Option<u32> {
-    None
 }
 
 #[cfg(test)]

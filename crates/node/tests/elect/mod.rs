@@ -286,8 +286,10 @@ fn a_node_without_a_logger_warns_on_stderr() {
     assert!(first.contains(&port.to_string()), "{first}");
     let folder = format!("raft-over-mqtt/raft_default@127.0.0.1-{port}/plain");
     assert!(home.path().join(folder).is_dir());
+    #[cfg(unix)]
     let mode = std::os::unix::fs::MetadataExt::mode(
         &home.path().join("raft-over-mqtt").metadata().unwrap(),
     );
+    #[cfg(unix)]
     assert_eq!(mode & 0o777, 0o700);
 }

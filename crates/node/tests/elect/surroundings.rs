@@ -65,6 +65,7 @@ async fn two_nodes_fail_over_on_a_broker_that_hangs_up_at_their_flags() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[cfg(target_os = "linux")]
 async fn a_directory_in_memory_is_reported_with_the_first_key() {
     let Ok(dir) = testkit::TempDir::new_in("/dev/shm") else {
         return testkit::skip("needs /dev/shm");

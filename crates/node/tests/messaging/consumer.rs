@@ -294,6 +294,7 @@ async fn a_backlog_beyond_the_buffer_arrives_once_and_in_order() {
     }
 }
 
+#[cfg(unix)]
 #[tokio::test]
 async fn most_of_a_long_backlog_stays_at_mosquitto() {
     require_mosquitto!();

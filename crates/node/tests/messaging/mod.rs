@@ -2,5 +2,7 @@
 
 mod client;
 mod consumer;
+#[cfg(unix)]
 mod faults;
+#[cfg(unix)]
 mod plant;

@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use raft_over_mqtt::doctor::Disorder;
 use raft_over_mqtt::{
-    AgreedSettings, Candidacy, Client, ClusterKey, DrillLeg, DrillState, DrillStatus, Error,
-    EventKind, FilesBehind, FilesSetAside, GivenDrill, GivenMaintenance, HistoryWatch, Kv,
-    LeaseChoice, LeaseSource, LogFunction, Maintenance, MoveReason, Mqtt, NodeBuilder, OrderReport,
-    PairStatus, RaftNode, Result, ServiceEvent, ServiceStatus, reserved,
+    AgreedSettings, Candidacy, Client, DrillLeg, DrillState, DrillStatus, Error, EventKind,
+    FilesBehind, FilesSetAside, GivenDrill, GivenMaintenance, HistoryWatch, Kv, LeaseChoice,
+    LeaseSource, LogFunction, Maintenance, MoveReason, Mqtt, NodeBuilder, OrderReport, PairStatus,
+    RaftNode, Result, ServiceEvent, ServiceStatus, reserved,
 };
 
 const SOON: Duration = Duration::from_secs(5);
@@ -38,7 +38,11 @@ fn a_node(node: &RaftNode) {
 }
 
 #[cfg(unix)]
-async fn a_client_through_its_node(node: &RaftNode, mqtt: Mqtt, key: ClusterKey) -> Result<Client> {
+async fn a_client_through_its_node(
+    node: &RaftNode,
+    mqtt: Mqtt,
+    key: raft_over_mqtt::ClusterKey,
+) -> Result<Client> {
     let (ours, theirs) = tokio::net::UnixStream::pair().expect("two sockets");
     let connect = Client::through_node(ours, mqtt, "raft", "default", key, SOON);
     tokio::join!(connect, node.serve_client(theirs)).0

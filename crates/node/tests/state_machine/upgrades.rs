@@ -84,6 +84,7 @@ async fn a_log_with_the_digests_of_a_wrong_copy_is_repaired() {
 /// The recording has the default directories of three killed nodes of `elect`, after 1,500 commands.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_machine_and_keys_that_a_release_stored_open() {
+    testkit::require!(testkit::program_or_skip("tar"));
     let (broker, dir) = (Broker::start(), testkit::temp_dir());
     let archive = concat!(
         env!("CARGO_MANIFEST_DIR"),

@@ -12,11 +12,11 @@ use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
 use crate::port::free_port;
 use crate::server::accepts;
+use crate::sys::{self, Signal};
 use crate::wait::wait_for;
 use crate::{Certificates, KeyPair, skip, temp_dir};
 
@@ -323,7 +323,7 @@ impl Broker {
     /// SIGTERM: the broker saves retained messages if it has persistence, then ends.
     pub fn terminate(&mut self) {
         if let Some(mut child) = self.child.take() {
-            signal(&child, Signal::TERM);
+            sys::end(&mut child, Signal::TERM);
             let ended = wait_for(START_DEADLINE, || matches!(child.try_wait(), Ok(Some(_))));
             if !ended {
                 let _ = child.kill();
@@ -348,13 +348,15 @@ impl Broker {
     }
 
     /// SIGSTOP: the sockets stay open and nothing answers.
+    #[cfg(unix)]
     pub fn stop_signal(&self) {
-        signal(self.child.as_ref().expect("a running broker"), Signal::STOP);
+        sys::signal(self.child.as_ref().expect("a running broker"), Signal::STOP);
     }
 
     /// SIGCONT: undoes [`Broker::stop_signal`].
+    #[cfg(unix)]
     pub fn cont(&self) {
-        signal(self.child.as_ref().expect("a running broker"), Signal::CONT);
+        sys::signal(self.child.as_ref().expect("a running broker"), Signal::CONT);
     }
 
     fn try_start(&mut self) -> bool {
@@ -390,10 +392,4 @@ impl Drop for Broker {
     fn drop(&mut self) {
         self.kill();
     }
-}
-
-fn signal(child: &Child, signal: Signal) {
-    let pid =
-        Pid::from_raw(i32::try_from(child.id()).expect("a process id")).expect("a process id");
-    let _ = kill_process(pid, signal);
 }

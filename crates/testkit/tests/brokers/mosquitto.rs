@@ -35,7 +35,10 @@ fn every_listener_accepts_and_a_restart_keeps_the_ports() {
     assert_ne!(broker.pid(), pid);
     assert_eq!(broker.port(), port);
     assert!(TcpStream::connect(("127.0.0.1", port)).is_ok());
-    broker.stop_signal();
-    broker.cont();
+    #[cfg(unix)]
+    {
+        broker.stop_signal();
+        broker.cont();
+    }
     broker.terminate();
 }

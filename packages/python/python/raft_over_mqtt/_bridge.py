@@ -7,6 +7,7 @@ import atexit
 import contextlib
 import os
 import re
+import select
 import signal
 import threading
 import time
@@ -64,8 +65,24 @@ class Bridge:
         self._waiting: dict[int, asyncio.Future[Any]] = {}
         self._warners: dict[int, Callable[[str], None]] = {}
         self.has_ended = False
-        loop.add_reader(self.engine.fileno(), self._take)
+        try:
+            loop.add_reader(self.engine.fileno(), self._take)
+        except NotImplementedError:
+            # The default event loop on Windows cannot watch a socket.
+            threading.Thread(target=self._watch, name="raft-answers", daemon=True).start()
         self._beat(loop)
+
+    def _watch(self) -> None:
+        """Wakes the event loop whenever there are answers, until the loop is closed."""
+        taken = threading.Event()
+        taken.set()
+        while (loop := self._loop()) is not None and not loop.is_closed():
+            if taken.wait(_BEAT) and select.select([self.engine], [], [], _BEAT)[0]:
+                taken.clear()
+                # The loop may have been closed meanwhile.
+                with contextlib.suppress(RuntimeError):
+                    loop.call_soon_threadsafe(self._take)
+                    loop.call_soon_threadsafe(taken.set)
 
     def _beat(self, loop: asyncio.AbstractEventLoop) -> None:
         self.engine.beat()
@@ -200,7 +217,8 @@ def _on_terminate(number: int, _frame: object) -> None:
 
 def hand_over_at_end() -> None:
     """Has SIGTERM and SIGHUP hand over all that is held first, unless the program has its own way with them."""
-    if threading.current_thread() is not threading.main_thread():
+    # Windows sends neither signal. Ctrl-C raises KeyboardInterrupt there too.
+    if os.name == "nt" or threading.current_thread() is not threading.main_thread():
         return
     for number in (signal.SIGTERM, signal.SIGHUP):
         if signal.getsignal(number) == signal.SIG_DFL:
@@ -236,4 +254,5 @@ def _identity(file: os.stat_result) -> tuple[int, int]:
 
 
 atexit.register(_shut_down)
-os.register_at_fork(after_in_child=_after_fork)
+if hasattr(os, "fork"):
+    os.register_at_fork(after_in_child=_after_fork)
