@@ -98,3 +98,7 @@ fails says dropped on gw-1 'mqraft service logs hello'
 says sandbox on gw-1 'mqraft service add loud -- sh -c "seq 5000; exec sleep 999"'
 await says "has dropped lines of mqraft.service" on gw-1 'mqraft service logs hello'
 echo "ok: the sandbox is named, and so are lines that the journal has dropped"
+
+on gw-1 'mqraft service add louder --user pi -- sh -c "seq 5000; exec sleep 999"' >>"$site/commands.log"
+await says "has dropped lines of mqraft-service@" on gw-1 'mqraft service logs louder'
+echo "ok: dropped lines are also named for a service with its own unit"

@@ -43,7 +43,8 @@ pub(crate) fn name_of(stream: &File) -> Option<String> {
 pub async fn loss(matches: &[String], node: Option<i32>) -> Option<String> {
     let mut words = vec![
         "journalctl",
-        "-qbn1",
+        "-qb",
+        "-n1",
         "-ocat",
         "--output-fields=_SYSTEMD_UNIT",
     ];
@@ -88,7 +89,7 @@ pub async fn loss(matches: &[String], node: Option<i32>) -> Option<String> {
         .await?;
         output(&["journalctl", "--sync"]).await?;
         Some(
-            output(&["journalctl", "-qbn9", "-ocat", "-tmqraft-probe"])
+            output(&["journalctl", "-qb", "-n9", "-ocat", "-tmqraft-probe"])
                 .await?
                 .contains(&probe),
         )
@@ -96,7 +97,7 @@ pub async fn loss(matches: &[String], node: Option<i32>) -> Option<String> {
     let when = match arrived.await {
         Some(false) => "just now".to_owned(),
         _ => {
-            let reports = output(&["journalctl", "-qbn99", "-oshort-iso", SUPPRESSED]).await?;
+            let reports = output(&["journalctl", "-qb", "-n99", "-oshort-iso", SUPPRESSED]).await?;
             format!(
                 "before {}",
                 reports
