@@ -263,5 +263,5 @@ echo "ok: with the broker on gw-1, that may shut down, gw-2 may die, and the dea
 typed gw-2 'mqraft leave' <<<yes
 await meter_on gw-1
 typed gw-1 'mqraft leave' <<<yes
-[ -z "$(mosquitto_sub -h 192.0.2.1 -t '#' -v -W 2 2>/dev/null)" ]
+fails grep -a . <<<"$(mosquitto_sub -h 192.0.2.1 -t '#' -v -W 2 2>/dev/null || true)"
 echo "ok: both machines leave, and the broker keeps nothing"

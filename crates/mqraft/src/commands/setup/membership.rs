@@ -82,7 +82,7 @@ async fn watch(client: &Client, layer: &Layer, is_witness: bool) -> Result<Joine
                 .map(|problem| format!("; {problem}")),
         );
         let Some(place) = Place::of(&id, &facts, layer, is_witness) else {
-            if facts.nodes.is_empty()
+            if facts.voters().all.is_empty()
                 && !facts.not_formed.is_empty()
                 && started.elapsed() >= PATIENCE / 2
             {
