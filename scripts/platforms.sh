@@ -27,7 +27,9 @@ cross() {
 
 run_check() {
   local libraries=(-p raft-over-mqtt -p node-package -p python-package --features raft-over-mqtt/testing) errors
-  export PYO3_NO_PYTHON=1
+  # With MinGW, napi looks for this file, although a type check links nothing.
+  touch "$out/libnode.dll"
+  export PYO3_NO_PYTHON=1 LIBNODE_PATH=$out
   cross $windows check "${libraries[@]}"
   errors=$(cross $windows check -p mqraft 2>&1 | grep '^error' || true)
   echo "$errors"

@@ -25,6 +25,12 @@ pub mod interrupt;
 pub mod process;
 pub mod procfs;
 
+/// Names the service to the processes below a node that write to stderr without a log.
+pub const SERVICE_VARIABLE: &str = "_MQRAFT_SERVICE";
+
+/// Variables that systemd has set for this process alone. A child must not answer in its place.
+pub const SYSTEMD_VARIABLES: [&str; 3] = ["NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID"];
+
 /// Why a process cannot be started or supervised.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {

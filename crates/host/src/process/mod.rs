@@ -28,8 +28,4 @@ pub mod surroundings;
 pub mod user;
 pub mod watchdog;
 
-/// Names the service to the processes below a node that write to stderr without a log.
-pub const SERVICE_VARIABLE: &str = "_MQRAFT_SERVICE";
-
-/// Variables that systemd has set for this process alone. A child must not answer in its place.
-pub const SYSTEMD_VARIABLES: [&str; 3] = ["NOTIFY_SOCKET", "WATCHDOG_USEC", "WATCHDOG_PID"];
+pub use crate::{SERVICE_VARIABLE, SYSTEMD_VARIABLES};

@@ -70,7 +70,7 @@ pub fn variable(text: &str) -> Result<(String, String), String> {
         .filter(|(name, value)| is_name(name) && !value.contains('\0'));
     let (name, value) = pair.ok_or("write NAME=VALUE, with letters, digits and _ in the name")?;
     match name.trim_start_matches('_').starts_with("MQRAFT_")
-        || host::process::SYSTEMD_VARIABLES.contains(&name)
+        || host::SYSTEMD_VARIABLES.contains(&name)
     {
         true => Err(format!("mqraft sets or reads {name} itself: remove it")),
         false => Ok((name.to_owned(), value.to_owned())),

@@ -8,8 +8,8 @@ use std::path::PathBuf;
 use std::sync::{Arc, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use host::SERVICE_VARIABLE;
 use host::arguments;
-use host::process::SERVICE_VARIABLE;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
@@ -247,7 +247,7 @@ fn command(
         .chain([section_in]);
     let words: Vec<_> = own.chain(service.arguments.iter().cloned()).collect();
     let mut run = Command::from(arguments::hidden(&words));
-    let of_systemd = host::process::SYSTEMD_VARIABLES.map(OsString::from);
+    let of_systemd = host::SYSTEMD_VARIABLES.map(OsString::from);
     for variable in setting_variables().map(OsString::from).chain(of_systemd) {
         run.env_remove(variable);
     }
