@@ -225,14 +225,17 @@ impl Machine {
 
     /// The last warning or error that the node has logged.
     fn last_error(&self) -> Option<String> {
-        // The journal cannot tell the unit of a process that has already ended.
         let _ = install::run(&["journalctl", "--sync"]);
+        // Together with `--since`, `-n1` would print the first entry.
         let output = Command::new("journalctl")
-            .args(["-qn1", "-pwarning", "-ocat", "--since=-1min", "-tmqraft"])
+            .args(["-q", "-pwarning", "-ocat", "--since=-1min", "-tmqraft"])
             .output()
             .ok()?;
-        Some(short_line(&String::from_utf8_lossy(&output.stdout), 600))
-            .filter(|line| !line.is_empty())
+        Some(short_line(
+            String::from_utf8_lossy(&output.stdout).lines().last()?,
+            600,
+        ))
+        .filter(|line| !line.is_empty())
     }
 
     /// Stops the node for good, whether systemd or a person has started it.
