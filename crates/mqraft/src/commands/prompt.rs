@@ -1,4 +1,4 @@
-//! What a command owes to the shell in which it was typed: its search path, its directory and its user.
+//! Finds the search path, the directory and the user that a command needs from the shell in which it was typed.
 
 use std::ffi::OsString;
 use std::fs::{self, File};

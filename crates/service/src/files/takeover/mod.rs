@@ -77,7 +77,7 @@ pub enum Wait {
     Outdated,
     /// It has the newest files, but a power cut seems to have emptied this one.
     Emptied(Vec<u8>),
-    /// It has a user's files, and the service has started with others.
+    /// The directory has a user's files, but the service has started with different ones.
     Choice,
 }
 
