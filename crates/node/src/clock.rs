@@ -1,11 +1,13 @@
 //! The one clock of a node: monotonic, counting the time that the machine sleeps, and on Linux never
 //! slewed by NTP.
 
+use std::pin::Pin;
 use std::time::Duration;
 
 use raft::Time;
 #[cfg(unix)]
 use rustix::time::{ClockId, clock_gettime};
+use tokio::time::{Instant, Sleep};
 
 /// Reads the clock on which leases are measured: microseconds since boot, including time in suspend.
 #[cfg(any(target_os = "linux", target_os = "android"))]
@@ -76,6 +78,24 @@ pub(crate) async fn wait_until(at: Option<Time>) {
     match at {
         Some(at) => tokio::time::sleep(at.since(now())).await,
         None => std::future::pending().await,
+    }
+}
+
+/// [`wait_until`] for a busy loop. It stays registered between waits, because tokio wakes its own driver with a system
+/// call whenever a new timer is the earliest.
+#[derive(Default)]
+pub(crate) struct Timer(Option<Pin<Box<Sleep>>>);
+
+impl Timer {
+    pub(crate) async fn wait_until(&mut self, at: Option<Time>) {
+        let deadline = at.and_then(|at| Instant::now().checked_add(at.since(now())));
+        let Some(deadline) = deadline else {
+            return std::future::pending().await;
+        };
+        let new = || Box::pin(tokio::time::sleep_until(deadline));
+        let sleep = self.0.get_or_insert_with(new);
+        sleep.as_mut().reset(deadline);
+        sleep.await;
     }
 }
 

@@ -119,6 +119,7 @@ pub(crate) struct DriverState {
     publisher: StatusPublisher,
     /// When the present step was due at the latest.
     wake_at: Option<Time>,
+    timer: clock::Timer,
     /// The last turn did not wait, since its deadline had passed: never two in a row, so that a deadline that
     /// stays due leaves time for others.
     was_due: bool,
@@ -356,7 +357,7 @@ impl Driver {
         self.state.wake_at = wake_at.map(|at| at.max(now));
         let relinquishing = self.state.relinquishing || self.state.finish_by.is_some();
         let abandoned = self.state.abandoned;
-        let timer = clock::wait_until(wake_at);
+        let timer = self.state.timer.wait_until(wake_at);
         tokio::select! {
             event = self.sessions.links.next() => self.take_event(event),
             Some(input) = next_direct(self.direct.as_mut()) => {
