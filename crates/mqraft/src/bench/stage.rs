@@ -339,11 +339,11 @@ impl Stage {
     }
 }
 
-/// A word that no other run has drawn, for names.
+/// Twelve random digits, which keep the topics of simultaneous runs apart.
 fn drawn() -> Result<String, Failure> {
+    // From the end, since all keys begin with the same label.
     let text = raft_over_mqtt::generate_cluster_key()?.to_text();
-    let letters = text.chars().filter(char::is_ascii_alphanumeric);
-    Ok(letters.take(12).collect::<String>().to_lowercase())
+    Ok(text.chars().rev().take(12).collect())
 }
 
 /// Waits until `node` leads; if another was first, it hands over.
@@ -400,4 +400,14 @@ fn in_dir(error: &std::io::Error) -> Failure {
         Exit::Disk,
         format!("cannot make a directory for the nodes: {error}"),
     )
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_thousand_runs_have_different_names() {
+        let names = (0..1_000).map(|_| super::drawn().expect("randomness"));
+        let names: std::collections::BTreeSet<_> = names.collect();
+        assert_eq!(names.len(), 1_000);
+    }
 }
