@@ -63,7 +63,8 @@ async fn thousands_that_watch_one_key_are_told_soon() {
     let _turn = testkit::Turn::timed_and_heavy();
     let cluster = Cluster::start().await;
     let mut kvs = vec![cluster.node.kv()];
-    for _ in 0..100 {
+    // With a hundred clients' sockets, Wine's server uses a whole core to pass on a few packets a second.
+    for _ in 0..if cfg!(windows) { 20 } else { 100 } {
         kvs.push(cluster.client().await);
     }
     for kvs in [&kvs[..1], &kvs[1..]] {
