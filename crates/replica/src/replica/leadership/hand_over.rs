@@ -97,6 +97,10 @@ impl HandOverState {
     /// Takes note of the leader that asks this node to take over.
     pub(crate) fn offered(&mut self, by: NodeKey) {
         self.giver = Some(by);
+        // A leader that has outlasted the outage, and now hands over, must not get the lead back for that.
+        if self.displaced == Some(by) {
+            self.outage_until = Time(0);
+        }
     }
 
     /// This node is back after a time without any broker.
@@ -118,8 +122,10 @@ impl HandOverState {
         }
         let former = self.leader.replace(leader);
         self.is_by_outage = former.is_some() && now < self.outage_until;
-        if let Some(former) = former.filter(|_| !self.is_by_outage) {
+        if former.is_some() && !self.is_by_outage {
             self.note(now);
+        }
+        if let Some(former) = former.filter(|_| !self.is_by_outage || former == self.giver) {
             // It has failed, or had a reason to hand over, and must not get the lead back at once.
             self.advantages.restart(|key| key == former, now);
         }
