@@ -123,6 +123,10 @@ impl Situation<'_> {
         let voters = self.voters();
         let is_intact = |key: NodeKey| {
             let voter = voters.get(&key).and_then(|voter| name(voter));
+            // Presence does not list this node, whose former self may still be a voter.
+            if voter.as_ref() == Some(self.name) {
+                return key == self.key;
+            }
             let other = voter.and_then(|voter| self.presence.get(&voter));
             other.is_none_or(|other| other.key == key)
         };
