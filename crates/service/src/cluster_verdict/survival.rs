@@ -128,6 +128,11 @@ impl<'a> Site<'a> {
                 }
             }
         }
+        survival
+            .needed
+            .extend(self.needed_learner().map(str::to_owned));
+        survival.needed.sort();
+        survival.needed.dedup();
         survival.at_once = match survival.needed.is_empty() {
             true => self.most_at_once(),
             false => usize::from(!survival.may_fail.is_empty()),
@@ -157,6 +162,21 @@ impl<'a> Site<'a> {
             (_, None) => Some("unconfirmed until the nodes have tested their paths".to_owned()),
         };
         survival
+    }
+
+    /// The peer of a pair's only voter, if the broker drops messages between them. With `--take-over-after`, that voter
+    /// works only while it hears from its peer or through the broker.
+    fn needed_learner(&self) -> Option<&'a str> {
+        let voter = *self.online.first().filter(|_| self.voters == 1)?;
+        let [from_peer] = &self.paths(voter)?.peers[..] else {
+            return None;
+        };
+        let to_peer = self.path(voter, &from_peer.from)?;
+        let is_connected = |node| self.report(node).is_some_and(|it| it.connected > 0);
+        let is_dropped = is_connected(voter)
+            && is_connected(&from_peer.from)
+            && from_peer.brokers.min(to_peer.brokers) == 0;
+        (is_dropped && self.facts.node(voter)?.pair.is_some()).then_some(&from_peer.from)
     }
 
     /// The largest number of voters that may fail together, given that any one may.

@@ -219,6 +219,11 @@ fn spoiled(layout: &Layout, seed: u64) -> (Network, Vec<(Vec<String>, ClusterVer
 #[cfg(test)]
 mod tests {
     #[test]
+    fn a_sole_voter_that_may_not_read_needs_its_peer() {
+        assert_eq!(super::run(592_086_255..592_086_256).failed, [0; 0]);
+    }
+
+    #[test]
     fn each_promised_loss_is_survived_and_no_sound_site_raises_an_alarm() {
         let outcome = super::run(testsize::sized(5..6, 0..40));
         assert_eq!(outcome.failed, [0; 0]);
