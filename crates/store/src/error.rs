@@ -160,6 +160,13 @@ fn advice(operation: &str, error: &io::Error, usual: &'static str) -> &'static s
     if operation == "read" && error.raw_os_error() == Some(crate::sys::UNREADABLE) {
         return "do not delete single files; replace the disk, and let this node rejoin with an empty directory";
     }
+    #[cfg(windows)]
+    if error.raw_os_error() == Some(crate::sys::ERROR_SHARING_VIOLATION) {
+        return "another program has the file open; exclude the data directory from backups and virus scans, and start again";
+    }
+    if error.kind() == io::ErrorKind::InvalidFilename {
+        return "check the path for its length, and for quotes or unescaped backslashes";
+    }
     usual
 }
 

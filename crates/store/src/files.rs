@@ -54,9 +54,17 @@ impl Name {
 }
 
 /// Whether a file in a data directory is neither ours nor one that may stand in any directory: a mount point holds
-/// `lost+found`, and the home directory of a service's user holds hidden files.
+/// `lost+found`, the home directory of a service's user holds hidden files, and Windows adds files of its own.
 pub(crate) fn is_foreign(name: &str) -> bool {
-    Name::parse(name) == Name::Foreign && !name.starts_with('.') && name != "lost+found"
+    const SYSTEM: [&str; 5] = [
+        "lost+found",
+        "desktop.ini",
+        "Thumbs.db",
+        "System Volume Information",
+        "$RECYCLE.BIN",
+    ];
+    let is_system = SYSTEM.iter().any(|it| it.eq_ignore_ascii_case(name));
+    Name::parse(name) == Name::Foreign && !name.starts_with('.') && !is_system
 }
 
 /// The first of these files that keeps a new node from using their directory. None does where a node was given up: the

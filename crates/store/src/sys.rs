@@ -64,7 +64,7 @@ mod windows {
 
     const ERROR_INVALID_FUNCTION: i32 = 1;
     const ERROR_ACCESS_DENIED: i32 = 5;
-    const ERROR_SHARING_VIOLATION: i32 = 32;
+    pub(crate) const ERROR_SHARING_VIOLATION: i32 = 32;
     const FILE_SHARE_READ_WRITE: u32 = 0x3;
     const FILE_FLAG_BACKUP_SEMANTICS: u32 = 0x0200_0000;
 

@@ -89,7 +89,13 @@ fn what_keeps_a_new_node_out_of_a_directory_is_named() {
     let first = || RealDisk::first_in_use(directory.path()).expect("a directory");
     let absent = RealDisk::first_in_use(directory.path().join("absent"));
     assert_eq!(absent.expect("no directory"), None);
-    for name in ["LOCK", "lost+found", ".cache"] {
+    for name in [
+        "LOCK",
+        "lost+found",
+        ".cache",
+        "Desktop.ini",
+        "System Volume Information",
+    ] {
         put(name);
         assert_eq!(first(), None, "{name}");
     }
