@@ -4,7 +4,7 @@
 const { createHash } = require('node:crypto');
 const path = require('node:path');
 const { setTimeout: sleep } = require('node:timers/promises');
-const { dataDirs } = require('./data-dirs.js');
+const { dataDirs, isPinned, pin } = require('./data-dirs.js');
 const { ask, begin, end, tell } = require('./engine.js');
 const { RaftError, wrong } = require('./errors.js');
 const { MQTTClient } = require('./mqtt-client.js');
@@ -21,6 +21,9 @@ const SOON = 200;
 
 /** Failures that no other attempt mends. */
 const LASTING = new Set(['OPTION', 'NATIVE']);
+
+/** Requests that can store keys. */
+const WRITES = new Set(['put', 'swap', 'add', 'transact', 'json']);
 
 const sha256 = (text) => createHash('sha256').update(text).digest('hex');
 
@@ -106,6 +109,7 @@ class ClassicNode extends RaftNode {
   #unusable = new Set();
   /** Whether the program has used what 1.2.1 did not have, so that its data directory may matter. */
   #usesState = false;
+  #pinned;
 
   constructor(client, id) {
     super({});
@@ -208,7 +212,8 @@ class ClassicNode extends RaftNode {
 
   #tryAgain(error) {
     const isInUse = error.locked === true;
-    const movesOn = error.code === 'DATA_DIR' && !isInUse && this.#dataDir !== undefined && !this.#usesState;
+    const mayMove = this.#dataDir !== undefined && !this.#usesState && !isPinned(this.#dataDir);
+    const movesOn = error.code === 'DATA_DIR' && !isInUse && mayMove;
     if (movesOn) this.#unusable.add(this.#dataDir);
     clearTimeout(this.#again);
     this.#again = setTimeout(() => this.start(), isInUse || movesOn ? SOON : AGAIN).unref();
@@ -228,7 +233,12 @@ class ClassicNode extends RaftNode {
 
   async _ask(request, ...options) {
     this.#usesState ||= !['setMetric', 'waitForLeader', 'stepDown'].includes(request.op);
-    return super._ask(request, ...options);
+    const answer = await super._ask(request, ...options);
+    if (WRITES.has(request.op) && this.#dataDir && this.#pinned !== this.#dataDir) {
+      this.#pinned = this.#dataDir;
+      pin(this.#dataDir);
+    }
+    return answer;
   }
 
   _get(name) {

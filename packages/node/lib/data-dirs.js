@@ -8,6 +8,21 @@ const { load } = require('./native.js');
 
 const OURS = 'node-raft-over-mqtt';
 
+/** Marks a directory whose program uses keys. It is visible even when the node cannot open its log. */
+const PIN = '.has-keys';
+
+/** @type {(dir: string) => boolean} */
+const isPinned = (dir) => fs.existsSync(path.join(dir, PIN));
+
+/** @type {(dir: string) => void} Keeps later runs from moving to an empty directory. */
+function pin(dir) {
+  try {
+    fs.writeFileSync(path.join(dir, PIN), '', { flag: 'wx', flush: true });
+  } catch {
+    // It exists already, or the node reports that it cannot write here.
+  }
+}
+
 /** The file that Node.js was started with, which may be a launcher's. */
 const mainFile = () => require.main?.filename ?? process.argv[1] ?? '.';
 
@@ -36,6 +51,7 @@ function privateFolder(folder) {
 
 /**
  * The data directories that the node of this name can write, the best first. Each is made only when it is asked for.
+ * A pinned directory is the only choice, even if it cannot be written.
  * @param {string} name
  * @returns {Generator<string>}
  */
@@ -46,33 +62,48 @@ function* dataDirs(name) {
   const local = process.platform === 'win32' && process.env.LOCALAPPDATA;
   const state = () => process.env.XDG_STATE_HOME || local || path.join(os.homedir(), '.local', 'state');
   const besideMain = path.resolve(path.dirname(mainFile()), '.raft');
-  const folders = [
+  const durable = [
     // A node that has its data beside the launcher keeps it.
     () => fs.existsSync(path.join(dirNamed(besideMain, name), 'identity')) && besideMain,
     () => !isInstalled(program) && path.join(program, '.raft'),
     () => path.join(state(), OURS, own),
+  ];
+  const temporary = [
     () => path.join(privateFolder(os.tmpdir()), own),
     // What a container with a read-only file system can write.
     () => fs.existsSync('/dev/shm') && path.join(privateFolder('/dev/shm'), own),
   ];
-  for (const find of folders) {
-    const dir = writable(find, name);
-    if (dir) yield dir;
+  const pinned = durable.map((find) => locate(find, name)).find((dir) => dir && isPinned(dir));
+  if (pinned) {
+    yield pinned;
+    return;
+  }
+  for (const find of [...durable, ...temporary]) {
+    const dir = locate(find, name);
+    if (dir && isWritable(dir)) yield dir;
   }
 }
 
 /** @type {(find: () => string | false, name: string) => string | undefined} */
-function writable(find, name) {
+function locate(find, name) {
   try {
     const folder = find();
-    if (!folder) return undefined;
-    const dir = load().dirNamed(folder, name);
-    if (!fs.existsSync(dir)) fs.mkdirSync(folder, { recursive: true });
-    fs.accessSync(fs.existsSync(dir) ? dir : folder, fs.constants.W_OK);
-    return dir;
+    return folder ? load().dirNamed(folder, name) : undefined;
   } catch {
     return undefined;
   }
 }
 
-module.exports = { dataDirs };
+/** @type {(dir: string) => boolean} */
+function isWritable(dir) {
+  try {
+    const folder = path.dirname(dir);
+    if (!fs.existsSync(dir)) fs.mkdirSync(folder, { recursive: true });
+    fs.accessSync(fs.existsSync(dir) ? dir : folder, fs.constants.W_OK);
+    return true;
+  } catch {
+    return false;
+  }
+}
+
+module.exports = { dataDirs, isPinned, pin };

@@ -128,6 +128,29 @@ describe('programs for 1.2.1', { concurrency: true }, () => {
     assert.equal(fs.readFileSync(path.join(dir, '.raft', 'a', 'identity'), 'utf8'), 'damaged');
   });
 
+  test('a directory with keys is kept when it fails to open, and when a better one appears', async () => {
+    const { dir, start } = await site();
+    const count =
+      "raftNode.once('leader', async () => console.log(JSON.stringify({ count: await raftNode.add('n') })));";
+    fs.appendFileSync(path.join(dir, 'app.js'), count);
+    const counted = async (program) => {
+      const line = await until('it counts', () => program.lines.find((line) => line.count));
+      await end(program, 'SIGINT');
+      return line.count;
+    };
+    fs.writeFileSync(path.join(dir, '.raft'), '');
+    const first = start('a');
+    assert.equal(await counted(first), 1);
+    fs.rmSync(path.join(dir, '.raft'));
+    const identity = path.join(first.texts.join('\n').match(/the data directory is (.*)/)[1], 'identity');
+    const intact = fs.readFileSync(identity);
+    fs.writeFileSync(identity, 'damaged');
+    const second = start('a');
+    await until('it reports the directory', () => errors(second).length > 0);
+    fs.writeFileSync(identity, intact);
+    assert.equal(await counted(second), 2);
+  });
+
   test("data lies beside the program and not beside pm2's launcher, and never in node_modules", async () => {
     const { dir, start } = await site();
     const modules = path.join(installed(), 'lib', 'node_modules');
