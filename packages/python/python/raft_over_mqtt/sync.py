@@ -67,10 +67,19 @@ def _begin(doing: Coroutine[Any, Any, T]) -> concurrent.futures.Future[T]:
     return asyncio.run_coroutine_threadsafe(doing, _running_loop())
 
 
+def _until_done(future: concurrent.futures.Future[Any]) -> None:
+    """Waits in slices on Windows, where Ctrl-C does not interrupt a wait for a lock."""
+    done = threading.Event()
+    future.add_done_callback(lambda _: done.set())
+    while not done.wait(0.1 if os.name == "nt" else None):
+        pass
+
+
 def _wait(doing: Coroutine[Any, Any, T], undo: Callable[[], Coroutine[Any, Any, object]] | None = None) -> T:
     """Waits for it. If Ctrl-C ends that in the moment in which it is done, `undo` ends what was made."""
     future = _begin(doing)
     try:
+        _until_done(future)
         return future.result()
     except BaseException:
         future.cancel()
@@ -210,7 +219,7 @@ class _Changes(Iterator[Change]):
         with self._lock:
             if self._next is None:
                 self._next = _begin(self._watch.__anext__())
-            concurrent.futures.wait([self._next])
+            _until_done(self._next)
             change, self._next = self._next, None
         return change.result()
 
