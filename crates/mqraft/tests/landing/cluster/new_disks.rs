@@ -32,6 +32,8 @@ fn put(bench: &Bench, key: &str) {
 
 /// The machines die, and the broker forgets what it had retained.
 fn cut_power(bench: &mut Bench, machines: impl IntoIterator<Item = Process>) {
+    // The broker dies first, or the last machine could see its peer's will and continue alone.
+    bench.broker = None;
     machines.into_iter().for_each(|mut machine| machine.kill());
     bench.broker = Some(Broker::start());
 }
