@@ -4,7 +4,7 @@
 const { createHash } = require('node:crypto');
 const path = require('node:path');
 const { setTimeout: sleep } = require('node:timers/promises');
-const { dataDirs, isPinned, pin } = require('./data-dirs.js');
+const { dataDirs, isPinned } = require('./data-dirs.js');
 const { ask, begin, end, tell } = require('./engine.js');
 const { RaftError, wrong } = require('./errors.js');
 const { MQTTClient } = require('./mqtt-client.js');
@@ -21,9 +21,6 @@ const SOON = 200;
 
 /** Failures that no other attempt mends. */
 const LASTING = new Set(['OPTION', 'NATIVE']);
-
-/** Requests that can store keys. */
-const WRITES = new Set(['put', 'swap', 'add', 'transact', 'json']);
 
 const sha256 = (text) => createHash('sha256').update(text).digest('hex');
 
@@ -109,7 +106,6 @@ class ClassicNode extends RaftNode {
   #unusable = new Set();
   /** Whether the program has used what 1.2.1 did not have, so that its data directory may matter. */
   #usesState = false;
-  #pinned;
 
   constructor(client, id) {
     super({});
@@ -233,12 +229,7 @@ class ClassicNode extends RaftNode {
 
   async _ask(request, ...options) {
     this.#usesState ||= !['setMetric', 'waitForLeader', 'stepDown'].includes(request.op);
-    const answer = await super._ask(request, ...options);
-    if (WRITES.has(request.op) && this.#dataDir && this.#pinned !== this.#dataDir) {
-      this.#pinned = this.#dataDir;
-      pin(this.#dataDir);
-    }
-    return answer;
+    return super._ask(request, ...options);
   }
 
   _get(name) {

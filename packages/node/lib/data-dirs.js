@@ -8,20 +8,11 @@ const { load } = require('./native.js');
 
 const OURS = 'node-raft-over-mqtt';
 
-/** Marks a directory whose program uses keys. It is visible even when the node cannot open its log. */
+/** The library creates this file once the node stores keys. */
 const PIN = '.has-keys';
 
 /** @type {(dir: string) => boolean} */
 const isPinned = (dir) => fs.existsSync(path.join(dir, PIN));
-
-/** @type {(dir: string) => void} Keeps later runs from moving to an empty directory. */
-function pin(dir) {
-  try {
-    fs.writeFileSync(path.join(dir, PIN), '', { flag: 'wx', flush: true });
-  } catch {
-    // It exists already, or the node reports that it cannot write here.
-  }
-}
 
 /** The file that Node.js was started with, which may be a launcher's. */
 const mainFile = () => require.main?.filename ?? process.argv[1] ?? '.';
@@ -106,4 +97,4 @@ function isWritable(dir) {
   }
 }
 
-module.exports = { dataDirs, isPinned, pin };
+module.exports = { dataDirs, isPinned };

@@ -151,6 +151,25 @@ describe('programs for 1.2.1', { concurrency: true }, () => {
     assert.equal(await counted(second), 2);
   });
 
+  test('a standby that has never written keeps its directory with keys', async () => {
+    const { dir, start } = await site();
+    const write = "if (process.env.WRITES) raftNode.once('leader', () => raftNode.add('n'));";
+    fs.appendFileSync(path.join(dir, 'app.js'), write);
+    const writer = start('a', { WRITES: '1' });
+    await until('it leads', () => leads(writer));
+    const standby = start('b');
+    await until('it has the keys', () => fs.existsSync(path.join(dir, '.raft', 'b', '.has-keys')));
+    await end(standby, 'SIGKILL');
+    fs.renameSync(path.join(dir, '.raft', 'b', 'identity'), path.join(dir, 'intact'));
+    fs.writeFileSync(path.join(dir, '.raft', 'b', 'identity'), 'damaged');
+    const again = start('b');
+    await until('it reports the directory', () => errors(again).length > 0);
+    fs.renameSync(path.join(dir, 'intact'), path.join(dir, '.raft', 'b', 'identity'));
+    start('c');
+    await until('it votes', () => again.lines.some((line) => line.isOfThree));
+    assert.ok(!fs.existsSync(path.join(dir, 'state')));
+  });
+
   test("data lies beside the program and not beside pm2's launcher, and never in node_modules", async () => {
     const { dir, start } = await site();
     const modules = path.join(installed(), 'lib', 'node_modules');

@@ -64,6 +64,8 @@ pub(crate) struct Driver {
     pub(crate) cluster_log: ClusterLog,
     /// The warning about a volatile data directory. A node of `elect` has nothing to lose until it stores keys.
     pub(crate) volatile: Option<String>,
+    /// Whether this is a node of `elect` that has not yet seen a user's key.
+    pub(crate) awaits_keys: bool,
     pub(crate) state: DriverState,
 }
 
@@ -220,11 +222,12 @@ impl Driver {
         if !self.state.stopping && effects.iter().any(retires) {
             self.shared.clusters_left.fetch_add(1, Ordering::Relaxed);
         }
-        if let Some(warning) = self
-            .volatile
-            .take_if(|_| !self.replica.store().is_free_of_user_keys())
-        {
-            self.log.warn(&warning);
+        if self.awaits_keys && !self.replica.store().is_free_of_user_keys() {
+            self.awaits_keys = false;
+            self.writer.replace(SideFile::HasKeys, Default::default());
+            if let Some(warning) = &self.volatile {
+                self.log.warn(warning);
+            }
         }
         self.carry_out(effects).await?;
         let integrations = self.integrations.step(

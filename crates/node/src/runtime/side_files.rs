@@ -18,6 +18,8 @@ pub(crate) enum SideFile {
     Brokers,
     /// The back-off after failed work.
     Work,
+    /// An empty marker that a node of `elect` has stored keys here. It is visible even if the log fails to open.
+    HasKeys,
 }
 
 impl SideFile {
@@ -26,6 +28,7 @@ impl SideFile {
             SideFile::Pair => ".pair.json",
             SideFile::Brokers => ".brokers",
             SideFile::Work => ".work.json",
+            SideFile::HasKeys => ".has-keys",
         }
     }
 

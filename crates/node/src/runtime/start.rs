@@ -543,6 +543,7 @@ impl NodeBuilder {
             ),
             log: log.clone(),
             volatile: opened.volatile,
+            awaits_keys: self.refounds,
             state: DriverState::default(),
         };
         driver.cluster_log.refounds = self.refounds;
