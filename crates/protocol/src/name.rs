@@ -28,7 +28,7 @@ pub enum NameError {
     #[error("a name has at most {MAX_NAME} bytes, this one has {0}")]
     TooLong(usize),
     /// It contains this forbidden character.
-    #[error("a name holds only letters, digits, '.', '_' and '-', not {0:?}")]
+    #[error("a name holds only ASCII letters, digits, '.', '_' and '-', not {0:?}")]
     Character(char),
     /// It begins with a character other than a letter or digit.
     #[error("a name begins with a letter or a digit, not {0:?}")]

@@ -682,6 +682,12 @@ impl NodeBuilder {
                     "the tiebreaker is `broker` or `none`, not {name:?}; a power switch is given with --fence"
                 ));
             }
+            (_, Some(_)) if cfg!(windows) => {
+                return refused("a fence command needs a Unix shell, which Windows lacks: use --tiebreaker broker, or a witness".to_owned());
+            }
+            (Some(_), Some(_)) if self.refounds => {
+                return refused("`elect` has the broker as its tiebreaker: leave --fence out, or use a node with --auto in place of `elect`".to_owned());
+            }
             (Some(_), Some(_)) => {
                 return refused(
                     "a pair has one tiebreaker: give --tiebreaker broker or --fence, not both"
@@ -701,9 +707,6 @@ impl NodeBuilder {
             (Some(_), None) => Tiebreaker::Broker,
             (None, Some(command)) if command.trim().is_empty() => {
                 return refused("the fence command is empty, and would confirm without switching anything off: give a command, or leave --fence out".to_owned());
-            }
-            (None, Some(_)) if cfg!(windows) => {
-                return refused("a fence command needs a Unix shell, which Windows lacks: use --tiebreaker broker, or a witness".to_owned());
             }
             (None, Some(_)) => Tiebreaker::Fence,
         };

@@ -116,3 +116,16 @@ async fn abandoned_names_lose_their_statuses_and_directories_but_no_keys() {
         [true, true, false, true]
     );
 }
+
+#[tokio::test]
+async fn a_fence_is_refused_with_the_reason() {
+    let (broker, dir) = (Broker::start(), temp_dir());
+    let node = RaftNode::elect(broker.url(), "a").unwrap();
+    let started = node.data_dir(dir.path()).fence("true").start().await;
+    let error = started.map(drop).unwrap_err().to_string();
+    let reason = match cfg!(windows) {
+        true => "needs a Unix shell",
+        false => "`elect` has the broker as its tiebreaker: leave `fence` out",
+    };
+    assert!(error.contains(reason), "{error}");
+}
