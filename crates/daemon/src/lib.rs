@@ -15,6 +15,9 @@
 //! [`node`] starts a node, and [`service`] supervises its programs. [`settings`] merges flags,
 //! variables and the configuration file, and [`exit`] defines how a process ends.
 
+// Services run only on Linux, so other systems leave parts of the shared code unused.
+#![cfg_attr(not(target_os = "linux"), allow(unused, unreachable_pub))]
+
 pub mod exit;
 #[cfg(feature = "http")]
 pub mod http;

@@ -9,6 +9,9 @@
 //! The binary only calls [`main`]. The rest is a library so that Cargo can compile it in parallel
 //! with its dependencies.
 
+// Services run only on Linux, so other systems leave parts of the shared code unused.
+#![cfg_attr(not(target_os = "linux"), allow(unused_variables))]
+
 #[cfg(feature = "demo")]
 mod bench;
 mod cli;
