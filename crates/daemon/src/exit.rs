@@ -10,7 +10,7 @@ use raft_over_mqtt::{Error, ErrorKind};
 pub const EXIT_CODES: &str = "\
 Exit codes:
   0  done
-  1  a negative answer: no such key, no leader, an unexpected value, a refused change, an unfit broker, an unhealthy cluster (`status --check`)
+  1  a negative answer: no such key, no leader, an unexpected value, a refused change, an unfit broker, an unhealthy cluster (`status --check`), work that has failed on all nodes (`status` as text)
   2  wrong usage or configuration
   3  the broker cannot be reached or refused the connection
   4  no answer in time; nothing was changed
