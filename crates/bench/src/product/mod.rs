@@ -293,6 +293,8 @@ fn builder(
         .cluster(CLUSTER)
         .voters(voters.iter().map(String::as_str))
         .data_dir(dir.join(id))
+        // Clusters take turns on one broker, and each would warn of the statuses of the previous one.
+        .stderr_warnings(false)
         .metric(metric);
     match frames.keys() {
         Some(key) => builder.cluster_key(key),
