@@ -54,8 +54,8 @@ seeds range="0..2000" *args:
 # Both commands name both packages, so that dependencies are built once.
 # One of the benchmarks that crates/bench/src/main.rs lists, as in `just profile=dist bench commits --rounds 3`.
 bench *args:
-    cargo build --profile {{profile}} -p mqraft -p bench --bin mqraft --bench spine
-    cargo bench --profile {{profile}} -p mqraft -p bench --bench spine -- {{args}}
+    cargo build --profile {{profile}} -p mqraft -p bench --bin mqraft --bench benchmarks
+    cargo bench --profile {{profile}} -p mqraft -p bench --bench benchmarks -- {{args}}
 
 # The specification with TLC: large searches past ten million states (an hour of a busy core); ci, guards and traces take minutes.
 tla what="large":

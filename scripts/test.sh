@@ -54,7 +54,7 @@ in_background() {
 # meanwhile, and prints their output afterwards.
 run_side_by_side() {
   local others job started=() result=0
-  mapfile -t others < <("${cargo_test[@]}" --no-run --color never 2>&1 | sed -n -e '/\/landing-/d' \
+  mapfile -t others < <("${cargo_test[@]}" --no-run --color never 2>&1 | sed -n -e '/\/e2e-/d' \
     -e 's/^ *Executable tests\/.*\/\(.*\)-[0-9a-f]*)$/--test=\1/p' \
     -e 's/^ *Executable .*\/examples\/\(.*\)-[0-9a-f]*)$/--example=\1/p')
   [ ${#others[@]} -gt 0 ] || { echo "cargo names no test programs"; return 1; }
@@ -62,7 +62,7 @@ run_side_by_side() {
   RUST_TEST_THREADS=4 in_background unit --lib --bins
   in_background integration "${others[@]}"
   in_background doc --doc
-  RUST_TEST_THREADS=${RUST_TEST_THREADS:-14} "${cargo_test[@]}" --test landing || result=$?
+  RUST_TEST_THREADS=${RUST_TEST_THREADS:-14} "${cargo_test[@]}" --test e2e || result=$?
   for job in "${started[@]}"; do wait "$job" || result=$?; done
   cat "$scratch"/{unit,integration,doc}
   return "$result"

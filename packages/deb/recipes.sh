@@ -2,7 +2,7 @@
 # usage: packages/deb/recipes.sh PACKAGE
 #
 # A part of test.sh. Runs the commands of each recipe's page under the packaged unit, and moves the service. The large
-# programs are stand-ins that use their folders and ports as the real ones do: crates/mqraft/tests/landing/recipes runs
+# programs are stand-ins that use their folders and ports as the real ones do: crates/mqraft/tests/e2e/recipes runs
 # the real ones. day-two.sh has Mosquitto's recipe.
 # shellcheck disable=SC2016 # The machines' shells expand these.
 set -Eeuo pipefail
@@ -115,7 +115,7 @@ finish zigbee2mqtt database.db
 echo "ok: Zigbee2MQTT"
 
 for id in gw-1 gw-2; do cp -r "$3" "$site/$id/root/wheels"; done
-cp "$here/../../crates/mqraft/tests/landing/recipes/meter.py" "$site/gw-1/root"
+cp "$here/../../crates/mqraft/tests/e2e/recipes/meter.py" "$site/gw-1/root"
 on gw-1 'ip address add 192.0.2.20/24 dev eth0; python3 -m venv device; device/bin/pip install --quiet --no-index wheels/*
   systemd-run --quiet --unit device /root/device/bin/python /root/meter.py 192.0.2.20'
 follow modbus modbus service.toml

@@ -24,8 +24,8 @@ pub(super) fn faces(bench: &Bench) -> Option<[Face<'static>; 2]> {
         "packages/node/lib",
         "packages/node/build.js",
         "packages/python/python/raft_over_mqtt",
-        "crates/mqraft/tests/landing/interfaces/faces/face.js",
-        "crates/mqraft/tests/landing/interfaces/faces/face.py",
+        "crates/mqraft/tests/e2e/interfaces/conformance/face.js",
+        "crates/mqraft/tests/e2e/interfaces/conformance/face.py",
     ];
     let mut copy = Command::new("cp");
     copy.arg("-R")

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# usage: crates/mqraft/tests/units/test.sh [--install] PROGRAM [failovers|stops|readiness|checks|strangers…]
+# usage: crates/mqraft/tests/systemd/test.sh [--install] PROGRAM [failovers|stops|readiness|checks|strangers…]
 #
 # Runs real units and containers under this build of mqraft and the units of contrib/systemd, on two copies of this
 # machine that systemd boots in containers. Their network is the test's own, and nothing of them is left. Needs root on
@@ -18,7 +18,7 @@ program=$(realpath "${1:?name the program mqraft}")
 shift
 [ $# -gt 0 ] || set -- checks failovers stops readiness strangers
 
-# shellcheck source=crates/mqraft/tests/units/site.sh
+# shellcheck source=crates/mqraft/tests/systemd/site.sh
 . "$here/site.sh"
 
 # The services of the present scenario. `judge.py` knows their processes.

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# usage: crates/mqraft/tests/landing/recipes/install-home-assistant.sh DIR
+# usage: crates/mqraft/tests/e2e/recipes/install-home-assistant.sh DIR
 #
 # Installs Home Assistant, Litestream and an S3 server in DIR, as install.sh does. Needs micromamba: Debian has neither
 # of the last two, nor a Python that is new enough.

@@ -87,7 +87,7 @@ impl Site {
                 "UNIT={}",
                 root().join("contrib/systemd/mqraft.service").display()
             ))
-            .arg(root().join("crates/mqraft/tests/landing/repository/tutorial/machine.sh"))
+            .arg(root().join("crates/mqraft/tests/e2e/repository/tutorial/machine.sh"))
             .args([host, line]);
         command
     }

@@ -1,7 +1,7 @@
 //! Tests of the HTTP and MQTT APIs, the dashboard and the integrations.
 
+mod conformance;
 mod dashboard;
-mod faces;
 mod http;
 mod http_access;
 mod http_services;

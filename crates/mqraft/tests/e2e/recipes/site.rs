@@ -18,7 +18,7 @@ pub(crate) const DEVICE: &str = "192.0.2.20";
 
 const CLUSTER_BROKER: &str = "listener 1884\nset_tcp_nodelay true\nallow_anonymous true\n";
 
-const HERE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/landing/recipes");
+const HERE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/e2e/recipes");
 pub(crate) const RECIPES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../contrib/recipes");
 
 /// The fields are dropped in this order: processes, network, files.

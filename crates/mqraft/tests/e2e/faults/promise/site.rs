@@ -106,7 +106,7 @@ impl Site {
     }
 
     pub(super) fn boot(&mut self, machine: usize, capabilities: &str) {
-        let boot = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/landing/recipes/boot.sh");
+        let boot = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/e2e/recipes/boot.sh");
         let line = match machine {
             0 => "exec \"$0\" witness --config etc/mqraft.toml".to_owned(),
             _ => format!("exec '{boot}' \"$0\" {capabilities}"),

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# usage: crates/mqraft/tests/landing/recipes/install.sh DIR
+# usage: crates/mqraft/tests/e2e/recipes/install.sh DIR
 #
 # Installs the programs of the recipes in DIR, which the tests' machines see as /opt (MQRAFT_RECIPES=DIR), and lints the
 # recipes' Python. Needs Debian and root. For MQRAFT_PROFILE and MQRAFT_BUILT see packages/node/build.js.
