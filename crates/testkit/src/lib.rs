@@ -59,7 +59,7 @@ pub use rabbitmq::{RabbitMq, rabbitmq_or_skip};
 pub use skip::{mosquitto_clients_or_skip, node_js_or_skip, program_or_skip, python_or_skip, skip};
 pub use slow_disk::{late_disk, slow_disk};
 pub use tempfile::TempDir;
-pub use testsize::{sample, sized};
+pub use testsize::{is_full, sample, sized};
 pub use text::Text;
 pub use turn::{Turn, time_limit};
 pub use wait::{PATIENCE, wait_for, wait_for_answer, wait_for_async};

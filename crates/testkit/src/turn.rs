@@ -3,20 +3,24 @@
 //! Most tests wait, so many run at once and need no turn. The locks are on files, so they hold between threads and
 //! between processes. A test takes at most one turn at a time: a second one could wait for the first.
 //!
-//! Only a run at full size takes turns. A sample has to pass on a machine that is busy anyway, so its time limits are
-//! generous: see [`time_limit`].
+//! Only a run at full size takes turns. A sample has to pass on a machine that is busy anyway, so it neither creates
+//! load nor measures speed: see [`time_limit`].
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use crate::PATIENCE;
+
 const QUEUE: &str = "turn-queue.lock";
 const TIMED: &str = "turn-timed.lock";
 const HEAVY: &str = "turn-heavy.lock";
 
-/// An upper bound on real time: `exact` at full size, where turns keep the machine quiet, and more in a sample.
+/// An upper bound on real time: `exact` at full size, where turns keep the machine quiet.
+///
+/// A sample adds [`PATIENCE`], so that it detects a hang but not a slow machine.
 pub fn time_limit(exact: Duration) -> Duration {
-    testsize::sized(exact + Duration::from_secs(5), exact)
+    testsize::sized(exact + PATIENCE, exact)
 }
 
 /// A test's turn, until it is dropped: `let _turn = Turn::timed();`.
