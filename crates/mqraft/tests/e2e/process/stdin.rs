@@ -104,9 +104,10 @@ fn a_signal_to_mqraft_reaches_all_of_the_program_and_no_other_process_of_the_ter
     let script = "\"$@\" & read line; kill $!; wait $!; echo ended with $?";
     let shell = shell_around(&bench, script, "run --grace 1m");
     let (mut shell, terminal) = command_in_terminal(&bench, &shell);
-    expect_log(&shell, "ready");
+    let was_ready = shell.await_log("ready");
     type_in(&terminal, "\n");
     shell.expect_exit(0);
+    assert!(was_ready, "{}", shell.log());
     assert_eq!(shell.stdout(), "child told\nended with 3\n");
 }
 

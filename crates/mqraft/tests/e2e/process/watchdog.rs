@@ -14,8 +14,8 @@ use std::time::Duration;
 use raft_over_mqtt::{KeyRange, Kv};
 use rustix::process::{Pid, Signal, kill_process, kill_process_group, test_kill_process};
 use testkit::{
-    Answer, Bench, PATIENCE, Process, TempDir, children_of, eventually, is_dead, runtime, temp_dir,
-    wait_for,
+    Answer, Bench, PATIENCE, Process, TempDir, children_of, eventually, is_dead, runtime, sized,
+    temp_dir, time_limit, wait_for,
 };
 
 /// Longer than any test.
@@ -161,19 +161,24 @@ impl Watchdog {
 #[test]
 fn without_a_renewal_the_watchdog_acts_alone() {
     let _turn = testkit::Turn::timed();
-    let mut watchdog = Watchdog::start(STUBBORN, 1_500, 2_500);
-    let kill_at = now() + 2_500_000;
+    let mut watchdog = Watchdog::start(STUBBORN, LONG, LONG);
     let group = watchdog.expect_started();
     let family = watchdog.family();
     assert_eq!(family[0], group);
     assert!(!family.into_iter().any(is_dead));
+    let (term, kill) = sized((100, 4_000), (1_500, 2_500));
+    watchdog.limits(term, kill);
+    let kill_at = now() + kill * 1_000;
     assert_eq!(watchdog.report(), Report::Overdue);
     assert!(now() < kill_at, "SIGTERM comes before the kill");
     assert!(!is_dead(group), "it minds no SIGTERM");
     assert_eq!(watchdog.report(), Report::Exited(128 + 9));
     assert_eq!(watchdog.report(), Report::Gone);
     let late = now().saturating_sub(kill_at);
-    assert!(late < SLACK.as_micros() as u64, "{late} µs late");
+    assert!(
+        late < time_limit(SLACK).as_micros() as u64,
+        "{late} µs late"
+    );
     assert!(family.into_iter().all(is_dead));
 }
 
@@ -194,11 +199,12 @@ fn sigterm_comes_with_time_to_end() {
 
 #[test]
 fn renewals_keep_it_running() {
-    let mut watchdog = Watchdog::start("echo $$ > own; exec sleep 600", 1_000, 1_200);
+    let (term, kill) = sized((3_000, 3_200), (1_000, 1_200));
+    let mut watchdog = Watchdog::start("echo $$ > own; exec sleep 600", term, kill);
     let group = watchdog.expect_started();
-    let end = now() + 3_000_000;
+    let end = now() + sized(3_500_000, 3_000_000);
     while now() < end {
-        watchdog.limits(1_000, 1_200);
+        watchdog.limits(term, kill);
         // Nothing but time tells whether a limit that was taken back does anything.
         std::thread::sleep(Duration::from_millis(100));
     }
@@ -245,7 +251,7 @@ fn when_mqraft_dies_everything_is_killed_at_once() {
     let died = now();
     eventually!(|| family.into_iter().all(is_dead));
     let late = now() - died;
-    assert!(late < SLACK.as_micros() as u64, "{late} µs");
+    assert!(late < time_limit(SLACK).as_micros() as u64, "{late} µs");
     watchdog.child.wait().expect("it ends by itself");
 }
 
@@ -580,8 +586,9 @@ fn a_rotation_of_the_key_loses_no_claim() {
     // The program is told of the SIGHUP too; this one minds none, once it has said so.
     let text = "trap '' HUP; echo ignores SIGHUP >&2; exec sleep 600";
     bench.write("program", text);
+    let (ttl, watched) = sized(("6500ms", 7), ("3500ms", 5));
     let run = bench.process(&format!(
-        "run --grace 200ms --ttl 3500ms {flags} -- sh program"
+        "run --grace 200ms --ttl {ttl} {flags} -- sh program"
     ));
     run.expect_log("ignores SIGHUP");
     for step in ["--add", "--promote", "--finish"] {
@@ -593,7 +600,11 @@ fn a_rotation_of_the_key_loses_no_claim() {
     }
     // Longer than a claim lasts that is not renewed.
     let stopped = || run.log().contains("ended with") || run.log().contains("cannot wait");
-    assert!(!wait_for(Duration::from_secs(5), stopped), "{}", run.log());
+    assert!(
+        !wait_for(Duration::from_secs(watched), stopped),
+        "{}",
+        run.log()
+    );
     bench.run_ok(&format!("put door open {flags}"));
 }
 
@@ -620,7 +631,11 @@ fn a_key_file_is_followed_without_a_signal() {
     }
     // Longer than a claim lasts that is not renewed.
     let stopped = || run.log().contains("ended with") || run.log().contains("cannot wait");
-    assert!(!wait_for(Duration::from_secs(10), stopped), "{}", run.log());
+    assert!(
+        !wait_for(Duration::from_secs(sized(8, 10)), stopped),
+        "{}",
+        run.log()
+    );
 }
 
 /// As after `mqraft recover`: the site waits for its old cluster no longer than it has to.

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process};
 use testkit::{
     Lan, Process, Rng, children_of, mosquitto_clients_or_skip, number_from_env, require,
-    require_mosquitto, skip,
+    require_mosquitto, sized, skip, time_limit,
 };
 
 use super::addresses::Monitor;
@@ -112,7 +112,7 @@ fn an_address_is_never_on_two_machines_and_comes_back() {
     if let Err(why) = Lan::create(0) {
         return skip(&why);
     }
-    let faults = number_from_env("MQRAFT_ADDRESS_FAULTS", 5);
+    let faults = number_from_env("MQRAFT_ADDRESS_FAULTS", sized(2, 5));
     let lanes = number_from_env("MQRAFT_ADDRESS_LANES", 2);
     let seed = number_from_env("MQRAFT_ADDRESS_SEED", 1);
     let begun = Instant::now();
@@ -187,7 +187,7 @@ fn healthy_starts(site: &Site) -> usize {
 /// A neighbour that remembers the former machine reaches both addresses, sooner than it would by asking again.
 fn assert_served(site: &Site, monitor: &mut Monitor) {
     for address in ADDRESSES {
-        let is_served = testkit::wait_for(Duration::from_secs(5), || {
+        let is_served = testkit::wait_for(time_limit(Duration::from_secs(5)), || {
             mosquitto::has_retained(site, address, "kept")
         });
         assert!(monitor.assert_never_twice(site, address) > 0);

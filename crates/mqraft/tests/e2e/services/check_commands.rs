@@ -6,7 +6,7 @@ use std::fs;
 use std::process::Command;
 
 use rustix::process::{Pid, Signal, kill_process};
-use testkit::{Bench, Process, Text, is_dead, program_or_skip, require};
+use testkit::{Bench, Process, Text, is_dead, program_or_skip, require, sized};
 
 const QUICK: &str = "--check-interval 100ms";
 
@@ -91,9 +91,11 @@ fn a_parent_that_pgrep_would_find_is_named() {
         .args(bench.insecure().split_whitespace());
     command.args(["--requires", "pgrep -f proxy", "--", "true"]);
     let mut parent = Process::start(command, &bench);
-    parent.expect_log(&format!("may always find process {}", parent.child.id()));
+    let is_named = parent.await_log(&format!("may always find process {}", parent.child.id()));
+    // Before the assertion: mqraft would outlive a parent that is killed.
     parent.signal(Signal::TERM);
     parent.exit_code();
+    assert!(is_named, "{}", parent.log());
 }
 
 #[test]
@@ -109,7 +111,7 @@ fn a_daemon_that_a_requirement_starts_stays_as_long_as_mqraft() {
             "--requires",
             requires,
             "--check-timeout",
-            "1s",
+            sized("3s", "1s"),
             "--",
             "sleep",
             "600",

@@ -14,8 +14,8 @@ use mqtt::{Options, Qos, SessionSetup};
 use raft_over_mqtt::{ServiceState, ServiceStatus};
 use rustix::process::{Pid, Signal, kill_process};
 use testkit::{
-    Bench, PATIENCE, Process, Text, children_of, eventually, free_port, is_dead, runtime, wait_for,
-    wait_for_answer,
+    Bench, PATIENCE, Process, Text, children_of, eventually, free_port, is_dead, runtime, sized,
+    wait_for, wait_for_answer,
 };
 
 /// Notes each start, with its variables, and waits.
@@ -102,7 +102,7 @@ fn without_a_standby_a_hang_is_found_in_the_failover_time_and_no_check_is_left()
     let _turn = testkit::Turn::timed();
     let bench = Bench::start();
     // The shortest failover time needs a quiet machine.
-    let seconds = testkit::sized(8, 2);
+    let seconds = sized(8, 2);
     let failover = format!("--failover {seconds}s");
     let _node = bench.process(&format!("{} {failover}", bench.lone_node("gw-1")));
     let check = "echo >> checked; test -e hang || exit 0
@@ -135,14 +135,17 @@ fn without_a_standby_a_hang_is_found_in_the_failover_time_and_no_check_is_left()
 fn failures_count_only_after_the_start_period() {
     let bench = Bench::start();
     let _node = bench.lone_leader();
-    let check = ["--check", "echo >> checked; yes | head -c 1000000; false"];
-    let run = machine(&bench, "a", &format!("{QUICK} --check-start 2s"), &check);
+    // At either size the output is more than a pipe holds.
+    let (bytes, seconds) = sized((100_000, 5), (1_000_000, 2));
+    let check = format!("echo >> checked; yes | head -c {bytes}; false");
+    let flags = format!("{QUICK} --check-start {seconds}s");
     let begun = Instant::now();
+    let run = machine(&bench, "a", &flags, &["--check", &check]);
     run.expect_soon(|| !lines(&bench, "checked").is_empty());
     await_status(&bench, |it| it.state == ServiceState::Starting);
     run.expect_log("exit code 1: y\n");
     start(&bench, &run, 1);
-    assert!(begun.elapsed() > Duration::from_secs(2));
+    assert!(begun.elapsed() > Duration::from_secs(seconds));
     run.assert_not_logged(HEALTHY);
 }
 
@@ -213,21 +216,25 @@ fn live_messages_must_keep_arriving_while_the_broker_is_there() {
         };
         assert!(runtime.block_on(testkit::wait_for_async(PATIENCE, publish)));
     };
-    let flags = "--ttl 1m --grace 200ms --check-interval 300ms";
-    let run = machine(&bench, "a", flags, &["--check", "mqtt:plant/+/state"]);
+    let (interval, silence) = sized(("700ms", "2.1s"), ("300ms", "900ms"));
+    let longer = Duration::from_secs(sized(3, 2));
+    let flags = format!("--ttl 1m --grace 200ms --check-interval {interval}");
+    let run = machine(&bench, "a", &flags, &["--check", "mqtt:plant/+/state"]);
     publish_until(&|| run.log().contains(HEALTHY));
     let is_unhealthy = || run.log().contains("unhealthy");
 
     bench.mosquitto().stop_signal();
-    assert!(!wait_for(Duration::from_secs(2), is_unhealthy));
+    assert!(!wait_for(longer, is_unhealthy));
     bench.broker().kill();
     bench.broker().restart();
     run.expect_log("is suspended");
     // The program takes its time to connect again.
-    assert!(!wait_for(Duration::from_secs(2), is_unhealthy));
+    assert!(!wait_for(longer, is_unhealthy));
 
     publish_until(&|| run.log().contains("goes on"));
-    run.expect_log("unhealthy: check mqtt:plant/+/state: no message for 900ms");
+    run.expect_log(&format!(
+        "unhealthy: check mqtt:plant/+/state: no message for {silence}"
+    ));
     start(&bench, &run, 1);
     // The broker has the last message retained.
     let is_healthy_again = || run.log().matches(HEALTHY).count() > 1;
@@ -324,20 +331,27 @@ fn a_program_that_uses_sd_notify_is_held_to_it() {
 fn check_notify_demands_reports() {
     let bench = Bench::start();
     let _node = bench.lone_leader();
-    let flags = "--check notify --check-interval 500ms --check-failures 2 --check-start 2s";
-    let run = machine(&bench, "a", flags, &[]);
+    let (silence, period) = sized((2, 3), (1, 2));
+    let interval = silence * 500;
+    let flags = format!(
+        "--check notify --check-interval {interval}ms --check-failures 2 --check-start {period}s"
+    );
+    let run = machine(&bench, "a", &flags, &[]);
     run.expect_log("in its start period");
     let (_, program) = start(&bench, &run, 1);
-    assert_eq!(variable(&bench, "WATCHDOG_USEC").unwrap(), "1000000");
+    assert_eq!(
+        variable(&bench, "WATCHDOG_USEC").unwrap(),
+        format!("{silence}000000")
+    );
     let ends_although_it_reports = || {
         notify(&bench, "WATCHDOG=1");
         is_dead(program)
     };
     assert!(!wait_for(
-        Duration::from_millis(2_500),
+        Duration::from_millis(period * 1_000 + 500),
         ends_although_it_reports
     ));
-    run.expect_log("sent no WATCHDOG=1 for 1s");
+    run.expect_log(&format!("sent no WATCHDOG=1 for {silence}s"));
 }
 
 #[test]

@@ -5,7 +5,7 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use rustix::process::Signal;
-use testkit::{Bench, Text, eventually};
+use testkit::{Bench, Text, eventually, sized};
 
 use super::maintenance::{pump, site, starts};
 
@@ -14,8 +14,9 @@ fn a_machine_that_keeps_stalling_gives_way_and_each_restart_shows_in_the_status(
     let _turn = testkit::Turn::timed();
     let bench = Bench::start();
     let _node = bench.lone_leader();
-    // The watchdog stops the program after 4 s without a renewal, and the claim lasts 8 s.
-    let flags = ["--ttl", "8s", "--grace", "3s"];
+    // The watchdog stops the program after 4 s without a renewal, and the claim lasts 8 s. In a sample: 6.5 s and 12 s.
+    let (ttl, grace, stall_ms) = sized(("12s", "4500ms", 7_500), ("8s", "3s", 5_000));
+    let flags = ["--ttl", ttl, "--grace", grace];
     let a = site(&bench, "a", &flags);
     for restarts in 1..=2 {
         let stalled_ms = SystemTime::now()
@@ -24,7 +25,7 @@ fn a_machine_that_keeps_stalling_gives_way_and_each_restart_shows_in_the_status(
             .as_millis();
         a.signal(Signal::STOP);
         // The length of the fault, not a wait for its effect.
-        std::thread::sleep(std::time::Duration::from_millis(5_000));
+        std::thread::sleep(std::time::Duration::from_millis(stall_ms));
         a.signal(Signal::CONT);
         a.expect_soon(|| starts(&bench).len() > restarts);
         let is_later = |ms: u64| u128::from(ms) > stalled_ms;

@@ -7,7 +7,7 @@ use std::io::Write;
 
 use serde_json::Value;
 use testkit::terminal::in_terminal;
-use testkit::{Bench, Text, eventually};
+use testkit::{Bench, Text, eventually, sized};
 
 use super::maintenance::{CHECKED, pump, site, starts};
 
@@ -72,7 +72,7 @@ fn a_drill_asks_first_and_returns_at_the_first_failure() {
 fn a_drill_tries_a_standby_that_has_lost_power_twice() {
     let bench = Bench::start();
     let _node = bench.lone_leader();
-    let boot = |machine| site(&bench, machine, &["--failover", "4s"]);
+    let boot = |machine| site(&bench, machine, &["--failover", sized("8s", "4s")]);
     let mut sites = [boot("a"), boot("b")];
     for (at, machine, successor) in [(0, "a", "b"), (1, "b", "a"), (0, "a", "b")] {
         // A frozen process announces no end.

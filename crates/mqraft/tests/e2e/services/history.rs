@@ -6,7 +6,7 @@ use std::fs;
 
 use rustix::process::Signal;
 use serde_json::Value;
-use testkit::{Bench, Text, eventually};
+use testkit::{Bench, Text, eventually, sized};
 
 use super::maintenance::{CHECKED, pump, site};
 
@@ -103,7 +103,7 @@ fn a_program_that_flaps_is_one_event() {
 fn a_broker_that_was_away_is_named() {
     let mut bench = Bench::start();
     let _node = bench.lone_leader();
-    let a = site(&bench, "a", &["--failover", "3s"]);
+    let a = site(&bench, "a", &["--failover", sized("8s", "3s")]);
     bench.broker().kill();
     a.expect_log("lost election");
     bench.broker().restart();

@@ -8,8 +8,13 @@ use serde_json::Value;
 use testkit::{Bench, Process, Text, eventually};
 
 /// Notes its start, and works until the file `broken-MACHINE` exists.
-const PROGRAM: &str = "echo $MQRAFT_NODE $MQRAFT_FENCING_TOKEN >> starts
-                       until [ -e broken-$MQRAFT_NODE ]; do sleep 0.05; done; exit 3";
+fn program() -> String {
+    let nap = crate::process::nap(0.05);
+    format!(
+        "echo $MQRAFT_NODE $MQRAFT_FENCING_TOKEN >> starts
+                       until [ -e broken-$MQRAFT_NODE ]; do {nap}; done; exit 3"
+    )
+}
 
 /// Fails with the content of the file `sick`, if that exists.
 pub(super) const CHECKED: [&str; 4] = [
@@ -25,7 +30,7 @@ pub(super) fn site(bench: &Bench, machine: &str, flags: &[&str]) -> Process {
         "run --name pump --id {machine} {}",
         bench.insecure()
     ));
-    command.args(flags).args(["--", "sh", "-c", PROGRAM]);
+    command.args(flags).args(["--", "sh", "-c", &program()]);
     let site = Process::start(command, bench);
     site.expect_soon(|| {
         let pump = pump(bench);

@@ -9,10 +9,14 @@ use serde_json::Value;
 use testkit::{Bench, Process, Text, children_of, is_dead};
 
 /// Notes its start and its end in a file of its service's name. It ends slowly, so that a kill would show.
-const PROGRAM: &str =
-    "trap 'trap \"\" TERM; sleep 0.3; echo end $1 >> $MQRAFT_NAME.notes; exit' TERM
+fn program() -> String {
+    let nap = crate::process::nap(0.05);
+    format!(
+        "trap 'trap \"\" TERM; sleep 0.3; echo end $1 >> $MQRAFT_NAME.notes; exit' TERM
                        echo start $1 on $MQRAFT_NODE >> $MQRAFT_NAME.notes
-                       while true; do sleep 0.05; done";
+                       while true; do {nap}; done"
+    )
+}
 
 /// A claim that is not released outlasts the test.
 pub(super) fn section(name: &str, argument: &str) -> String {
@@ -25,7 +29,7 @@ pub(super) fn configure(bench: &Bench, id: &str, rest: &str) -> String {
         "broker = {:?}\ninsecure = true\nid = {id:?}\nvoters = ['gw-1']\ndata-dir = {id:?}\nclient-id = {id:?}\n{rest}",
         bench.url()
     );
-    bench.write("program", PROGRAM);
+    bench.write("program", program());
     let file = bench.write(&format!("{id}.toml"), text);
     format!("--config {}", file.display())
 }
@@ -133,7 +137,7 @@ fn a_service_moves_at_once_when_its_node_ends_or_is_killed() {
 fn a_child_has_the_nodes_secrets_but_not_as_flags_and_is_started_again() {
     let bench = Bench::start();
     let key = fs::read_to_string(bench.keygen("key")).expect("a key");
-    bench.write("program", PROGRAM);
+    bench.write("program", program());
     let file = bench.write("services.toml", section("door", "1"));
     let mut command = bench.command(&format!(
         "node --id gw-1 --voters gw-1 --data-dir data --cluster plant --log-format json --config {} --broker {}",
@@ -188,7 +192,7 @@ fn init_writes_a_service_that_the_node_runs() {
         "{init} --dir etc --service door --set grase=1s -- true"
     ));
     wrong.expect_failure(2, "write `grace`");
-    let program = bench.write("program", PROGRAM).display().to_string();
+    let program = bench.write("program", program()).display().to_string();
     let said = bench.run_ok(&format!(
         "{init} --dir . --service door --set grace=2s -- sh {program} 1"
     ));

@@ -5,7 +5,7 @@
 use std::fs;
 
 use serde_json::json;
-use testkit::{Bench, Process, Text};
+use testkit::{Bench, Process, Text, sized};
 
 use super::node_services::{configure, node};
 
@@ -70,19 +70,19 @@ fn a_flood_that_nothing_reads_delays_no_renewal_and_leaves_a_few_lines() {
     let _turn = testkit::Turn::timed_and_heavy();
     let bench = Bench::start();
     let node = bench.lone_leader();
+    let (failover, flood) = sized((6, 8), (3, 5));
     let mut command = bench.command(&format!(
-        "run --name flood --failover 3s {}",
+        "run --name flood --failover {failover}s {}",
         bench.insecure()
     ));
     // The flood outlasts two claims.
-    let program = "timeout 5 yes flood >&2; exit 3";
-    command.args(["--", "sh", "-c", program]);
+    let program = format!("timeout {flood} yes flood >&2; exit 3");
+    command.args(["--", "sh", "-c", &program]);
     let (unread, stderr) = std::io::pipe().expect("a pipe");
-    let mut run = command.stderr(stderr).spawn().expect("mqraft starts");
+    let mut run = Process::start_with(command, |command| command.stderr(stderr));
     let history = await_history(&bench, &node, "flood", "exit code 3");
     drop(unread);
-    run.kill().expect("a process");
-    run.wait().expect("a process");
+    run.kill();
     assert_eq!(history.matches("    | fl").count(), 12, "{history}");
     assert_eq!(history.matches("started on").count(), 1, "{history}");
     history.assert_lacks("renewed");

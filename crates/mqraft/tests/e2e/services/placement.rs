@@ -8,13 +8,19 @@ use std::fs;
 use raft_over_mqtt::{Kv, MoveReason, ServiceState, ServiceStatus, StandbyState};
 use rustix::process::Signal;
 use testkit::recorded::released_program;
-use testkit::{Bench, Process, Text, eventually, runtime};
+use testkit::{Bench, Process, Text, eventually, runtime, sized};
 
 const NAME: &str = "collector";
 
 /// Works until the file `broken-MACHINE` exists.
-const PROGRAM: &str = "echo $MQRAFT_NODE started >> notes; echo $$ > pid-$MQRAFT_NODE
-                       until [ -e broken-$MQRAFT_NODE ]; do sleep 0.02; done; exit 3";
+fn program() -> String {
+    let nap = crate::process::nap(0.02);
+    format!(
+        "echo $MQRAFT_NODE started >> notes; echo $$ > pid-$MQRAFT_NODE
+                       until [ -e broken-$MQRAFT_NODE ]; do {nap}; done; exit 3"
+    )
+}
+
 const DEMOTION: &str = "echo $MQRAFT_NODE demoted >> notes; ! [ -e stuck ]";
 
 /// So long that nothing happens by the clock.
@@ -57,7 +63,7 @@ impl Plant {
     fn machine_at(&self, url: &str, id: &str, flags: &str) -> Process {
         let words = format!("run --name {NAME} --id {id} {flags} --insecure --broker {url}");
         let mut command = self.bench.command(&words);
-        command.args(["--on-demote", DEMOTION, "--", "sh", "-c", PROGRAM]);
+        command.args(["--on-demote", DEMOTION, "--", "sh", "-c", &program()]);
         Process::start(command, &self.bench)
     }
 
@@ -220,10 +226,10 @@ fn the_watchdog_releases_the_claim_of_an_mqraft_that_was_killed() {
 #[test]
 fn a_program_that_is_kept_outlasts_an_outage_of_the_cluster() {
     let plant = Plant::start();
-    let flags = "--failover 4s --on-outage keep";
-    let a = plant.machine("a", flags);
+    let flags = format!("--failover {}s --on-outage keep", sized(8, 4));
+    let a = plant.machine("a", &flags);
     plant.expect_on(&a, "a");
-    let b = plant.machine("b", flags);
+    let b = plant.machine("b", &flags);
     a.assert_logged("may run twice");
     plant.node.signal(Signal::STOP);
     a.expect_log("left the program running");
@@ -237,10 +243,10 @@ fn a_program_that_is_kept_outlasts_an_outage_of_the_cluster() {
 #[test]
 fn of_two_programs_that_were_kept_the_lower_token_ends_on_contact() {
     let plant = Plant::start();
-    let flags = "--failover 4s --on-outage keep";
-    let a = plant.machine("a", flags);
+    let flags = format!("--failover {}s --on-outage keep", sized(8, 4));
+    let a = plant.machine("a", &flags);
     plant.expect_on(&a, "a");
-    let b = plant.machine("b", flags);
+    let b = plant.machine("b", &flags);
     a.signal(Signal::STOP);
     plant.expect_on(&b, "b");
     assert!(plant.program_lives("a"));
@@ -275,7 +281,7 @@ fn a_released_machine_takes_part_in_a_service() {
         plant.bench.insecure()
     );
     let mut old = plant.bench.command_of(&released_program("4ff7981"), &words);
-    old.args(["--", "sh", "-c", PROGRAM]);
+    old.args(["--", "sh", "-c", &program()]);
     let mut old = Process::start(old, &plant.bench);
     plant.expect(&old, |it| it.standbys[0].machine == "old");
     plant.bench.write("broken-a", "");

@@ -6,7 +6,9 @@ use std::fs;
 use std::time::Duration;
 
 use rustix::process::{Pid, Signal};
-use testkit::{Bench, PATIENCE, Process, Text, VOTERS, eventually, is_dead, wait_for};
+use testkit::{
+    Bench, PATIENCE, Process, Text, VOTERS, eventually, is_dead, sized, time_limit, wait_for,
+};
 
 use crate::process::watchdog::election_of;
 
@@ -79,7 +81,7 @@ fn await_candidates(bench: &Bench, count: usize) -> bool {
 #[test]
 fn sites_that_are_nodes_need_no_others() {
     // Time for a shell on a busy machine to note that it was told.
-    let mut sites = Sites::start("--grace 1s --ttl 5s");
+    let mut sites = Sites::start(sized("--grace 2s --ttl 10s", "--grace 1s --ttl 5s"));
     let (first, program) = sites.note(0);
     let status = format!("status {}", sites.bench.insecure());
     let status = sites.bench.run_ok(&status).stdout;
@@ -188,7 +190,11 @@ fn a_site_waits_for_the_other_voters() {
     site.expect_log("gw-3");
     let since = std::time::Instant::now();
     site.expect_exit_on(Signal::TERM, 0);
-    assert!(since.elapsed() < Duration::from_secs(10), "{}", site.log());
+    assert!(
+        since.elapsed() < time_limit(Duration::from_secs(10)),
+        "{}",
+        site.log()
+    );
 }
 
 /// Without a quorum no session lives on. A site that waits says what that means to its program.

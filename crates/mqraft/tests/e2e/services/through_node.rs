@@ -7,7 +7,9 @@ use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixStream};
 
 use rustix::process::{Pid, Signal, kill_process};
-use testkit::{Bench, Broker, PATIENCE, Process, Text, children_of, require_mosquitto};
+use testkit::{
+    Bench, Broker, PATIENCE, Process, Text, children_of, require_mosquitto, sized, wait_for,
+};
 
 use super::node_services::{configure, expect_notes, node, notes, only_child, section};
 
@@ -78,7 +80,7 @@ fn services_with_different_times_share_the_messages_of_their_renewals() {
         )
     };
     let mut node = node(&bench, "gw-2", &(0..8).map(section).collect::<String>());
-    node.expect_soon(|| node.log().matches("program started").count() == 8);
+    node.expect_soon(|| node.log().matches("program started").count() >= 8);
     let answers = || {
         let log = bench.mosquitto().log();
         let is_answer =
@@ -100,9 +102,10 @@ fn a_paused_child_loses_only_its_service_and_a_paused_node_all_and_none_runs_twi
     let _turn = testkit::Turn::timed();
     let bench = Bench::start();
     let _voter = bench.lone_voter();
+    let failover = sized("8s", "5s");
     let section = |name| {
         format!(
-            "[service.{name}]\nfailover = '5s'\ncommand = 'exec 9> {name}.lock; flock -n 9 || echo twice >> {name}.notes; \
+            "[service.{name}]\nfailover = '{failover}'\ncommand = 'exec 9> {name}.lock; flock -n 9 || echo twice >> {name}.notes; \
                  echo $MQRAFT_NODE >> {name}.notes; exec sleep 600'\n"
         )
     };
@@ -114,9 +117,12 @@ fn a_paused_child_loses_only_its_service_and_a_paused_node_all_and_none_runs_twi
 
     let door = child_for(&first, "door");
     kill_process(door, Signal::STOP).expect("a process");
+    let has_moved = wait_for(PATIENCE, || notes(&bench, "door").len() > 1);
+    // Before the assertions: a stopped child would not end with its node.
+    kill_process(door, Signal::CONT).expect("a process");
+    assert!(has_moved, "{}", second.log());
     expect_notes(&bench, &second, "door", &["gw-2", "gw-3"]);
     assert_eq!(notes(&bench, "till"), ["gw-2"]);
-    kill_process(door, Signal::CONT).expect("a process");
 
     first.signal(Signal::STOP);
     expect_notes(&bench, &second, "till", &["gw-2", "gw-3"]);

@@ -122,7 +122,7 @@ fn a_difference_is_named_without_its_value_and_so_is_a_new_name() {
 fn a_directory_stays_with_its_service_and_the_second_waits() {
     let bench = Bench::start();
     let with_files = |name| section(name, "1") + "sync-dir = 'files'\n";
-    let node = node(&bench, "gw-1", &with_files("gate"));
+    let mut node = node(&bench, "gw-1", &with_files("gate"));
     expect_notes(&bench, &node, "gate", &["start 1 on gw-1"]);
     reload(
         &bench,
@@ -137,6 +137,8 @@ fn a_directory_stays_with_its_service_and_the_second_waits() {
     );
     reload(&bench, &node, "gw-1", &with_files("door"));
     expect_notes(&bench, &node, "door", &["start 1 on gw-1"]);
+    // If the node were killed, its child would try to store the files until the claim expires, in ten minutes.
+    node.expect_exit_on(Signal::TERM, 0);
 }
 
 #[test]

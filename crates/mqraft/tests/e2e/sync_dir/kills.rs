@@ -45,10 +45,11 @@ fn lane(mode: &str, kills: u64, seed: u64) -> Vec<Duration> {
     (0..20).for_each(|number| drop(bench.write(&format!("m0/old/{number}"), "")));
     // A busy machine needs more than the default age for a copy.
     let (limit, age_flag) = testkit::sized((3 * AGE, "--sync-age 15s"), (AGE, ""));
+    let pause = testkit::sized(0.01, 0.001);
     let start = |number: u64| {
         let (id, broker) = (number % 2, bench.insecure());
         let machine = bench.process(&format!(
-            "run --id m{id} --sync-dir m{id} {age_flag} --log info,raft_over_mqtt::service::files=debug,mqraft::service::resources=debug {broker} -- python3 ledger.py m{id} {mode}"
+            "run --id m{id} --sync-dir m{id} {age_flag} --log info,raft_over_mqtt::service::files=debug,mqraft::service::resources=debug {broker} -- python3 ledger.py m{id} {mode} {pause}"
         ));
         machine.expect_log(if number == 0 {
             "won election"

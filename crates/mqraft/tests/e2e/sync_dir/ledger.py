@@ -1,6 +1,6 @@
-"""usage: ledger.py DIR JOURNAL_MODE
+"""usage: ledger.py DIR JOURNAL_MODE PAUSE
 
-Checks the files that it finds, reports on them, and then changes them as fast as it can.
+Checks the files that it finds, reports on them, and then changes them with PAUSE seconds between two writes.
 
 Each step moves money between accounts in one transaction, and then replaces two files by rename. So at any one moment the
 sum is 0, and database, first and second file are at most one step apart, in this order.
@@ -13,7 +13,7 @@ import sys
 import time
 from pathlib import Path
 
-directory, mode = Path(sys.argv[1]), sys.argv[2]
+directory, mode, pause = Path(sys.argv[1]), sys.argv[2], float(sys.argv[3])
 files = [directory / "z-first", directory / "a-second"]
 db = sqlite3.connect(directory / "ledger.db")
 db.executescript(f"""
@@ -41,5 +41,5 @@ while True:
                 "insert into account values (?, ?, hex(randomblob(100))) on conflict do update set amount = amount + ?",
                 (random.randrange(2000), amount, amount),
             )
-            time.sleep(0.001)
+            time.sleep(pause)
         db.execute("update progress set step = ?, at = ?", (step, time.time()))

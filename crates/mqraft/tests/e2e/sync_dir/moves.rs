@@ -7,8 +7,13 @@ use rustix::process::Signal;
 use testkit::{Bench, Process, SlowPath, python_or_skip, require};
 
 /// Prints the notes that it finds, and adds one when it starts and when it is told to end.
-const PROGRAM: &str = r#"cd $MQRAFT_NODE; trap 'echo ended >> notes; exit 0' TERM INT
-    found=$(cat notes); echo $MQRAFT_NODE >> notes; echo found: $found; while :; do sleep 0.05; done"#;
+fn program() -> String {
+    let nap = crate::process::nap(0.05);
+    format!(
+        r#"cd $MQRAFT_NODE; trap 'echo ended >> notes; exit 0' TERM INT
+    found=$(cat notes); echo $MQRAFT_NODE >> notes; echo found: $found; while :; do {nap}; done"#
+    )
+}
 
 fn machine_at(bench: &Bench, url: &str, id: &str, flags: &str, program: &str) -> Process {
     let mut command = bench.command(&format!(
@@ -26,7 +31,7 @@ fn machine_at(bench: &Bench, url: &str, id: &str, flags: &str, program: &str) ->
 }
 
 pub(super) fn machine(bench: &Bench, id: &str, flags: &str) -> Process {
-    machine_at(bench, &bench.url(), id, flags, PROGRAM)
+    machine_at(bench, &bench.url(), id, flags, &program())
 }
 
 /// A cluster, and the directory of machine `a` with a first note.
@@ -57,7 +62,7 @@ pub(super) fn await_standby(bench: &Bench, standby: &Process) {
 fn a_move_and_a_shutdown_take_every_last_write_along_also_over_a_slow_link() {
     let (_node, bench) = cluster();
     let slow = SlowPath::to(bench.mosquitto().port(), Duration::from_millis(150));
-    let mut b = machine_at(&bench, &slow.url(), "b", "--sync-age 1h", PROGRAM);
+    let mut b = machine_at(&bench, &slow.url(), "b", "--sync-age 1h", &program());
     b.expect_log("waiting a moment for a machine that has files");
     let mut a = machine(&bench, "a", "--sync-age 1h");
     expect_found(&a, "first");
@@ -137,8 +142,9 @@ fn a_machine_that_cannot_restore_the_files_starts_nothing_and_is_unfit_until_it_
     let b = machine(&bench, "b", "");
     await_standby(&bench, &b);
     bench.write("b/.mqraft/new", "a file where a folder is needed");
+    // The standby may notice the file before the order comes. Only a move to a named machine gives the cause then, too.
     bench
-        .ask("service move door")
+        .ask("service move door --to b")
         .expect_failure(1, "cannot write b/.mqraft/new");
     b.expect_soon(|| {
         service(&bench)["standbys"][0]["state"] == "unfit" && service(&bench)["machine"] == "a"

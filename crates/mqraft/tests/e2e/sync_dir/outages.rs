@@ -22,8 +22,10 @@ fn an_outage_loses_no_write_to_a_mapped_file() {
     // By then several copies are newer than the file's times.
     run.expect_soon(|| runs().concat().len() >= 300);
     let before = runs().len();
+    let losses = || run.log().matches("lost election").count();
+    let earlier_losses = losses();
     bench.broker().kill();
-    run.expect_log("lost election");
+    run.expect_soon(|| losses() > earlier_losses);
     bench.broker().restart();
     run.expect_soon(|| runs().get(before).is_some_and(|it| !it.is_empty()));
     let numbers = runs()[..=before].concat();
