@@ -17,6 +17,7 @@
 #![forbid(unsafe_code)]
 
 mod broker;
+mod cable;
 mod certificates;
 mod executable;
 mod hosts;
@@ -41,6 +42,7 @@ mod turn;
 mod wait;
 
 pub use broker::{Broker, Builder, mosquitto_or_skip};
+pub use cable::Cable;
 pub use certificates::{Certificates, KeyPair};
 pub use executable::{copy_program, write_script};
 pub use fastrand::Rng;

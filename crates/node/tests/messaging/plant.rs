@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use mqtt::{Event, Options, Persistence, Qos, SessionSetup};
 use raft_over_mqtt::{RaftNode, Version};
+pub(super) use testkit::Cable;
 use testkit::{Process, wait_for_answer, wait_for_async};
-use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, watch};
 
 use crate::common::mqtt;
@@ -99,7 +99,7 @@ pub(super) fn start_forwarder(
             "--ignored",
             "--nocapture",
         ])
-        .env(ARGUMENTS, format!("{} {version:?} {machine}", cable.url))
+        .env(ARGUMENTS, format!("{} {version:?} {machine}", cable.url()))
         .env("XDG_STATE_HOME", home);
     Process::start_with(command, |it| it.stdin(Stdio::piped()))
 }
@@ -113,53 +113,6 @@ pub(super) async fn order(process: &mut Process, order: &str) {
         "{order}: {}",
         process.log()
     );
-}
-
-/// A relay that holds all bytes while it is cut, and delivers them late.
-pub(super) struct Cable {
-    url: String,
-    pub(super) is_cut: watch::Sender<bool>,
-    /// A change closes all connections.
-    pub(super) resets: watch::Sender<()>,
-}
-
-impl Cable {
-    pub(super) async fn to(port: u16) -> Cable {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let cable = Cable {
-            url: format!("mqtt://{}", listener.local_addr().unwrap()),
-            is_cut: watch::Sender::new(false),
-            resets: watch::Sender::new(()),
-        };
-        let (is_cut, resets) = (cable.is_cut.clone(), cable.resets.clone());
-        tokio::spawn(async move {
-            while let Ok((client, _)) = listener.accept().await {
-                tokio::spawn(relay(client, port, is_cut.subscribe(), resets.subscribe()));
-            }
-        });
-        cable
-    }
-}
-
-async fn relay(
-    mut client: TcpStream,
-    port: u16,
-    mut is_cut: watch::Receiver<bool>,
-    mut resets: watch::Receiver<()>,
-) {
-    let mut copying = std::pin::pin!(async {
-        let mut broker = TcpStream::connect(("127.0.0.1", port)).await?;
-        client.set_nodelay(true).and(broker.set_nodelay(true))?;
-        tokio::io::copy_bidirectional(&mut client, &mut broker).await
-    });
-    loop {
-        let is_open = !*is_cut.borrow_and_update();
-        tokio::select! {
-            Ok(()) = is_cut.changed() => {}
-            _ = resets.changed() => return,
-            _ = &mut copying, if is_open => return,
-        }
-    }
 }
 
 /// One publish of a forwarder.

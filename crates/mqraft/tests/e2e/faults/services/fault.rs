@@ -4,7 +4,6 @@ use std::fs;
 
 use rustix::process::Signal;
 
-use super::cable::State;
 use super::plant::{BRIDGE, MACHINES, Plant, SERVICES, Seat};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -121,8 +120,8 @@ impl Fault {
             Terminate => plant.run(seat).signal(Signal::TERM),
             Pause => plant.run(seat).signal(Signal::STOP),
             PowerCut => plant.cut_power(seat.machine),
-            SilentLink => plant.cables[seat.machine].set(State::Silent),
-            BrokenLink => plant.cables[seat.machine].set(State::Broken),
+            SilentLink => plant.cables[seat.machine].cut(),
+            BrokenLink => plant.cables[seat.machine].disconnect(),
             BrokerRestart => {
                 plant.bench.broker().kill();
                 plant.bench.broker().restart();
@@ -154,7 +153,7 @@ impl Fault {
             PowerCut => Seat::on(seat.machine)
                 .into_iter()
                 .for_each(|seat| plant.launch(seat)),
-            SilentLink | BrokenLink => plant.cables[seat.machine].set(State::Whole),
+            SilentLink | BrokenLink => plant.cables[seat.machine].mend(),
             BrokerAway => plant.bench.broker().restart(),
             CrashLoop | HangLoop | Unfit => {
                 fs::remove_file(plant.bench.path(&self.file())).expect("it is there");

@@ -12,7 +12,6 @@
 
 #![cfg(target_os = "linux")]
 
-mod cable;
 mod fault;
 mod lane;
 mod plant;

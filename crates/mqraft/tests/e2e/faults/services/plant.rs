@@ -4,10 +4,9 @@ use std::time::Duration;
 
 use raft_over_mqtt::{Error, Kv};
 use rustix::process::{Pid, Signal, kill_process};
-use testkit::{Bench, Broker, PATIENCE, Process, VOTERS, children_of, free_port};
+use testkit::{Bench, Broker, Cable, PATIENCE, Process, VOTERS, children_of, free_port};
 use tokio::runtime::Runtime;
 
-use super::cable::Cable;
 use crate::faults::worker::PORT;
 
 pub(crate) const MACHINES: [&str; 3] = ["gw-1", "gw-2", "gw-3"];
@@ -62,7 +61,7 @@ impl Plant {
         let mut plant = Plant {
             runs: Default::default(),
             ports: MACHINES.map(|_| SERVICES.map(|_| free_port())),
-            cables: MACHINES.map(|_| Cable::to(bench.mosquitto().port(), &runtime)),
+            cables: MACHINES.map(|_| runtime.block_on(Cable::to(bench.mosquitto().port()))),
             bench,
             runtime,
             old_logs: Vec::new(),
