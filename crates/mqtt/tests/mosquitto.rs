@@ -8,7 +8,7 @@ use mqtt::{
     Bytes, Credentials, DisconnectReason, Event, Options, Properties, PublishError, Qos,
     SessionEpoch, TlsFault, TlsFiles, Version, Will,
 };
-use testkit::{Broker, Certificates, KeyPair, Text, require_mosquitto, temp_dir};
+use testkit::{Broker, Certificates, KeyPair, Text, require_mosquitto, sized, temp_dir};
 
 /// Sends a small and a large message of each QoS to itself and reads them back.
 ///
@@ -162,12 +162,14 @@ async fn disconnect_first_sends_what_is_queued() {
     watcher.connected().await;
     let mut client = start(options(&broker.url()), "client", &[]);
     client.connected().await;
-    for number in 0..500 {
+    // A disconnect waits only a second for the broker.
+    let count = sized(10, 500);
+    for number in 0..count {
         let qos = [Qos::AtMostOnce, Qos::AtLeastOnce][number % 2];
         client.send("last/words", number.to_string(), qos);
     }
     client.publisher.disconnect().await;
-    for _ in 0..500 {
+    for _ in 0..count {
         watcher.message().await;
     }
     assert_eq!(
@@ -248,11 +250,11 @@ async fn a_stopped_broker_is_noticed_within_the_progress_timeout() {
 async fn an_idle_session_outlives_its_timeouts() {
     let broker = Broker::start();
     let mut idle = options(&broker.url());
-    idle.keep_alive = Duration::from_secs(1);
-    idle.progress_timeout = Some(Duration::from_millis(200));
+    idle.keep_alive = Duration::from_secs(sized(3, 1));
+    idle.progress_timeout = Some(Duration::from_millis(sized(4_000, 200)));
     let mut client = start(idle, "client", &["echo/#"]);
     let epoch = client.connected().await;
-    let none = tokio::time::timeout(Duration::from_secs(4), client.events.next()).await;
+    let none = tokio::time::timeout(Duration::from_secs(sized(5, 4)), client.events.next()).await;
     assert!(none.is_err(), "{none:?}");
     assert_eq!(client.publisher.epoch(), Some(epoch));
 }
@@ -264,8 +266,8 @@ async fn a_slow_consumer_stops_the_reading_and_loses_neither_session_nor_order()
     let broker = Broker::builder().line("max_queued_messages 0").start();
     let mut narrow = options(&broker.url());
     narrow.inbound_queue = 4;
-    narrow.progress_timeout = Some(Duration::from_millis(200));
-    narrow.keep_alive = Duration::from_secs(1);
+    narrow.progress_timeout = Some(Duration::from_millis(sized(4_000, 200)));
+    narrow.keep_alive = Duration::from_secs(sized(3, 1));
     let mut slow = start(narrow, "slow", &["echo/#"]);
     let epoch = slow.connected().await;
     let mut sender = start(options(&broker.url()), "sender", &[]);
@@ -275,7 +277,7 @@ async fn a_slow_consumer_stops_the_reading_and_loses_neither_session_nor_order()
     }
     sender.publisher.disconnect().await;
     // Longer than every timeout of the slow one.
-    tokio::time::sleep(Duration::from_secs(3)).await;
+    tokio::time::sleep(Duration::from_secs(sized(5, 3))).await;
     for number in 0..300_u32 {
         assert_eq!(slow.message().await.payload, number.to_string());
     }
@@ -476,7 +478,7 @@ async fn a_round_trip_through_a_nagling_broker_takes_no_40_ms() {
     let (nagling, prompt) = tokio::join!(median_round_trip(&nagling), median_round_trip(&prompt));
     println!("median of the round trips: {nagling:?} with Nagle's algorithm, {prompt:?} without");
     #[cfg(target_os = "linux")]
-    assert!(nagling < prompt + Duration::from_millis(10));
+    assert!(nagling < prompt + testkit::time_limit(Duration::from_millis(10)));
 }
 
 async fn median_round_trip(broker: &Broker) -> Duration {
@@ -491,7 +493,7 @@ async fn median_round_trip(broker: &Broker) -> Duration {
         }
     });
     let mut times = Vec::new();
-    for round in 0..50_u32 {
+    for round in 0..sized(5, 50_u32) {
         let start = Instant::now();
         for part in 0..2_u32 {
             asker.send("questions", format!("{round} {part}"), Qos::AtMostOnce);

@@ -5,6 +5,7 @@ use std::time::Duration;
 use crate::common::{DEADLINE, options, start, start_with, will};
 use assert_matches::assert_matches;
 use mqtt::{DisconnectReason, Event, Options, SessionEpoch, SessionSetup, Version};
+use testkit::sized;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -309,7 +310,7 @@ async fn a_message_that_is_too_large_is_passed_over() {
 async fn a_broker_that_accepts_and_says_nothing_is_given_up_after_the_connect_timeout() {
     let url = scripted(&[&[CONNACK_V5]], false).await;
     let mut hasty = version_5(&url);
-    hasty.connect_timeout = Duration::from_millis(200);
+    hasty.connect_timeout = Duration::from_millis(sized(2_000, 200));
     let reason = start(hasty, "client", &["a"]).disconnected().await;
     assert_matches!(
         reason,
@@ -396,7 +397,7 @@ async fn a_broker_that_swallows_version_5_is_asked_by_311() {
     ];
     let url = scripted(SCRIPTS, false).await;
     let mut options = options(&url);
-    options.connect_timeout = Duration::from_millis(300);
+    options.connect_timeout = Duration::from_millis(sized(2_000, 300));
     let mut client = start(options, "client", &["a"]);
     let Event::Disconnected { reason, .. } = client.event().await else {
         panic!("it should not be connected");
@@ -421,7 +422,7 @@ async fn an_address_that_takes_connections_and_says_nothing_is_tried_last() {
         return;
     };
     let mut options = version_5(&format!("mqtt://localhost:{port}"));
-    options.connect_timeout = Duration::from_millis(300);
+    options.connect_timeout = Duration::from_millis(sized(2_000, 300));
     start(options, "client", &["a"]).connected().await;
     let tried = tokio::time::timeout(DEADLINE, stopped.accept()).await;
     assert!(tried.is_ok(), "the stopped broker was never tried");

@@ -10,9 +10,9 @@ use raft_over_mqtt::blocking::RaftNode;
 use raft_over_mqtt::kv::{KeyEvent, KeyRange};
 use raft_over_mqtt::presence::{PresenceChange, PresenceEvent};
 use raft_over_mqtt::{Error, NodeBuilder};
-use testkit::{TempDir, wait_for};
+use testkit::{TempDir, sized, wait_for};
 
-use crate::common::{NAMES, SOON, mqtt, voter};
+use crate::common::{NAMES, SOON, mqtt, steady, voter};
 
 /// Three voters, of which the first leads.
 struct Three {
@@ -21,7 +21,7 @@ struct Three {
     _dir: TempDir,
 }
 
-fn three(configure: fn(NodeBuilder) -> NodeBuilder) -> Three {
+fn three(configure: impl Fn(NodeBuilder) -> NodeBuilder) -> Three {
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     let broker = runtime.block_on(EmbeddedBroker::start()).expect("a broker");
     let dir = TempDir::new().expect("a directory");
@@ -125,11 +125,11 @@ fn work_that_panics_gives_up_the_lead() {
 #[test]
 fn work_that_hangs_gives_up_the_lead_but_work_that_sleeps_does_not() {
     let _turn = testkit::Turn::timed();
-    const STALL: Duration = Duration::from_millis(500);
-    let cluster = three(|node| node.stall_timeout(STALL));
+    let [stall, longer] = sized([2_000, 3_000], [500, 1_500]).map(Duration::from_millis);
+    let cluster = three(|node| steady(node).stall_timeout(stall));
     let [a, ..] = &cluster.nodes;
     let ended = a.lead(|leadership| {
-        assert!(leadership.sleep(3 * STALL), "sleeping is not a stall");
+        assert!(leadership.sleep(longer), "sleeping is not a stall");
         assert!(another_leads(&cluster.nodes), "this wait is one");
         a.shutdown().expect("it stops");
     });

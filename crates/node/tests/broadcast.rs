@@ -3,14 +3,13 @@
 use std::time::Duration;
 
 use mqtt::{Event, Qos};
-use testkit::Broker;
+use testkit::{Broker, sized};
 
 use crate::common::{SOON, mqtt, start_all, subscribe, until_status, voter, within};
 
-const PUTS: usize = 50;
 const VALUE: usize = 1_000;
 
-/// What a broker carried while `PUTS` values were put one after the other.
+/// What a broker carried while values were put one after the other.
 #[derive(Debug, Default)]
 struct Carried {
     /// Broadcasts of the leader that are large enough to hold a value.
@@ -41,21 +40,21 @@ fn one_publish_per_append(voters: usize) {
         .worker_threads(2)
         .enable_all()
         .build();
-    let carried = runtime.expect("a runtime").block_on(count(voters));
-    println!("{voters} voters, {PUTS} puts: {carried:?}");
-    assert_eq!(carried.appends, PUTS, "one publish per append");
-    // A sample may run on a busy machine, where the leader rightly probes a follower that answers late.
+    let puts = sized(10, 50);
+    let carried = runtime.expect("a runtime").block_on(count(voters, puts));
+    println!("{voters} voters, {puts} puts: {carried:?}");
+    assert_eq!(carried.appends, puts, "one publish per append");
     assert!(
-        carried.unicasts <= testkit::sized(PUTS / 2, 0),
+        carried.unicasts <= sized(puts * (voters - 1) / 2, 0),
         "no node had to be brought up to date"
     );
     assert!(
-        carried.answers >= PUTS * (voters - 1) / 2,
+        carried.answers >= puts * (voters - 1) / 2,
         "a majority acknowledged each"
     );
 }
 
-async fn count(voters: usize) -> Carried {
+async fn count(voters: usize, puts: usize) -> Carried {
     let mosquitto = Broker::start();
     let dir = testkit::temp_dir();
     let names: Vec<String> = (1..=voters).map(|number| format!("gw-{number}")).collect();
@@ -81,7 +80,7 @@ async fn count(voters: usize) -> Carried {
         .expect("one of ours")];
 
     let mut listener = Listener::connect(&mosquitto.url()).await;
-    for number in 0..PUTS {
+    for number in 0..puts {
         node.put(format!("key-{number}"), vec![b'x'; VALUE])
             .await
             .expect("a write");
@@ -130,6 +129,8 @@ impl Listener {
             match (from == leader, to) {
                 (true, "all") if message.payload.len() > VALUE => carried.appends += 1,
                 (true, "all") => {}
+                // On a busy machine, the leader rightly probes a follower that answers late.
+                (true, _) if !testkit::is_full() && message.payload.len() <= VALUE => {}
                 (true, _) => carried.unicasts += 1,
                 (false, to) if to == leader => carried.answers += 1,
                 (false, _) => {}

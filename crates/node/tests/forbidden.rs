@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use mqtt::{Event, Properties, Qos};
 use raft_over_mqtt::{Probe, RaftNode, WriteAccess};
-use testkit::{Broker, SlowPath, Text, require_mosquitto, wait_for_async};
+use testkit::{Broker, SlowPath, Text, require_mosquitto, sized, wait_for_async};
 
 use crate::common::{NAMES, mqtt, start_all, subscribe, until, voter, within};
 
@@ -34,7 +34,7 @@ async fn a_cluster_keeps_its_leader_where_it_may_not_say_who_that_is() {
         let nodes = start_all(NAMES, |name| voter(mqtt(&path.url()), name, &dir)).await;
         let writes = async {
             let (mut term, mut written) = (0, 0);
-            while written < 50 {
+            while written < sized(20, 50) {
                 let done = nodes[0].put("door", "open").await.is_ok();
                 let now = nodes[0].status().term;
                 written = if done && now == term { written + 1 } else { 0 };

@@ -7,7 +7,7 @@ use mqtt::{Publisher, Qos};
 use raft_over_mqtt::{RaftNode, remove_from_home_assistant};
 use testkit::Broker;
 
-use crate::common::{NAMES, SOON, mqtt, start_all, subscribe, until, voter};
+use crate::common::{NAMES, SOON, mqtt, start_all, steady, subscribe, until, voter};
 
 /// What a client that has subscribed knows: the last payload of each topic, and how many there were.
 struct Watcher {
@@ -57,7 +57,7 @@ async fn a_cluster_is_one_device() {
     let url = broker.url();
     let home = Watcher::start(&url, "home");
     let mut nodes = start_all(NAMES, |name| {
-        let node = voter(mqtt(&url), name, &dir);
+        let node = steady(voter(mqtt(&url), name, &dir));
         node.cluster("plant-a").home_assistant("ha")
     })
     .await;

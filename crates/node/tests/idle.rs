@@ -6,11 +6,9 @@ use std::time::{Duration, Instant};
 
 use mqtt::Qos;
 use raft_over_mqtt::RaftNode;
-use testkit::{Broker, wait_for_async};
+use testkit::{Broker, sized, wait_for_async};
 
 use crate::common::{mqtt, start_all, subscribe, until};
-
-const NODES: usize = 30;
 
 /// Thirty nodes start on two busy cores, and votes follow them.
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -52,7 +50,9 @@ fn take_intervals(
 /// second.
 async fn thirty_idle_nodes(election_timeout: Duration, heartbeats: usize, at_most: f64) {
     let (broker, dir) = (Broker::start(), testkit::temp_dir());
-    let names: Vec<String> = (1..=NODES).map(|n| format!("gw-{n}")).collect();
+    // Three nodes without a vote suffice to exceed `ANSWERS` if they answer too.
+    let count = sized(8, 30);
+    let names: Vec<String> = (1..=count).map(|n| format!("gw-{n}")).collect();
     let nodes = start_all(names.iter().map(String::as_str), |name| {
         RaftNode::initialize(mqtt(&broker.url()), name)
             .auto()
@@ -63,7 +63,7 @@ async fn thirty_idle_nodes(election_timeout: Duration, heartbeats: usize, at_mos
     })
     .await;
     let is_whole = |node: &RaftNode| {
-        node.status().voters.len() == 5 && node.presence_manager().active_nodes_count() == NODES
+        node.status().voters.len() == 5 && node.presence_manager().active_nodes_count() == count
     };
     let are_whole = || nodes.iter().all(is_whole);
     until(PATIENCE, "one cluster, of which five vote,", are_whole).await;
@@ -76,7 +76,7 @@ async fn thirty_idle_nodes(election_timeout: Duration, heartbeats: usize, at_mos
         };
         rate = said.len() as f64 / took.as_secs_f64();
         println!(
-            "{NODES} idle nodes, election timeout {election_timeout:?}: {rate:.2} messages a second"
+            "{count} idle nodes, election timeout {election_timeout:?}: {rate:.2} messages a second"
         );
         topics.clear();
         for topic in &said {
@@ -96,7 +96,12 @@ async fn thirty_idle_nodes(election_timeout: Duration, heartbeats: usize, at_mos
 
 #[tokio::test(flavor = "multi_thread")]
 async fn thirty_idle_nodes_say_hardly_more_than_five() {
-    thirty_idle_nodes(Duration::from_secs(1), 25, f64::INFINITY).await;
+    thirty_idle_nodes(
+        Duration::from_secs(sized(2, 1)),
+        sized(4, 25),
+        f64::INFINITY,
+    )
+    .await;
 }
 
 /// node-raft-over-mqtt 1.2.1 published 10.4 with its election timeout, which was 8 seconds.

@@ -16,7 +16,7 @@ use raft_over_mqtt::{
     OtherPrefixError, PrefixError, RaftNode, RandomError, RequestError, SavedError, TlsError,
     TopicLengthError, UrlError, WriteError,
 };
-use testkit::{TempDir, Text};
+use testkit::{TempDir, Text, sized};
 
 use crate::common::{SOON, mqtt, until, until_status, voter, within};
 
@@ -100,7 +100,9 @@ async fn a_cluster_that_is_not_formed_names_the_missing_voters() {
     let client = client.expect("a client");
     for waited in [
         node.wait_for_leader(Duration::from_millis(1)).await,
-        client.wait_for_leader(Duration::from_secs(1)).await,
+        client
+            .wait_for_leader(Duration::from_secs(sized(4, 1)))
+            .await,
     ] {
         let Err(Error::NotFormed { missing, .. }) = waited else {
             panic!("{waited:?}");

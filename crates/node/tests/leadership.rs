@@ -5,9 +5,9 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use raft_over_mqtt::{Leadership, LeadershipToken, RaftNode};
-use testkit::{Broker, TempDir};
+use testkit::{Broker, TempDir, sized};
 
-use crate::common::{NAMES, SOON, mqtt, start_all, until, voter, within};
+use crate::common::{NAMES, SOON, STEADY_LEASE, mqtt, start_all, until, voter, within};
 
 /// A short lease, so that waiting for one is over soon.
 const LEASE: Duration = Duration::from_millis(600);
@@ -20,7 +20,7 @@ struct Plant {
 
 impl Plant {
     async fn start() -> Plant {
-        Plant::with_lease(LEASE).await
+        Plant::with_lease(sized(STEADY_LEASE, LEASE)).await
     }
 
     async fn with_lease(lease: Duration) -> Plant {
@@ -132,10 +132,14 @@ fn an_abandoned_leader_waits_without_work() {
         };
         let before = worked();
         // The period that is measured, not a wait for an effect.
-        tokio::time::sleep(Duration::from_secs(3)).await;
+        let period = Duration::from_secs(sized(1, 3));
+        tokio::time::sleep(period).await;
         let worked = worked() - before;
-        println!("worked for {worked:?} in 3 s");
-        assert!(worked < Duration::from_millis(400), "{worked:?} in 3 s");
+        println!("worked for {worked:?} in {period:?}");
+        assert!(
+            worked < Duration::from_millis(400),
+            "{worked:?} in {period:?}"
+        );
     });
 }
 
@@ -145,7 +149,7 @@ fn an_abandoned_leader_waits_without_work() {
 fn who_does_not_let_go_costs_the_lease() {
     run(async {
         // The leader has to keep its quorum all the while, on a busy machine too.
-        let plant = Plant::with_lease(Duration::from_secs(2)).await;
+        let plant = Plant::with_lease(sized(STEADY_LEASE, Duration::from_secs(2))).await;
         let (n, held) = plant.leadership().await;
         let (leader, to) = (plant.nodes[n].clone(), plant.other(n));
         let began = Instant::now();

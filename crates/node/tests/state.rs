@@ -6,7 +6,7 @@ use raft_over_mqtt::{
     Action, ActionResult, Client, Condition, Error, KeyEvent, KeyRange, Kv, RaftNode, RangeRequest,
     Session, Target, Transaction, broker::EmbeddedBroker,
 };
-use testkit::{TempDir, wait_for_answer};
+use testkit::{TempDir, sized, time_limit, wait_for_answer};
 
 use crate::common::{NAMES, mqtt, start_all, until_status, voter, within};
 
@@ -136,7 +136,7 @@ async fn a_list_and_a_watch_have_no_gap() {
         assert!(pairs.len() >= 40);
         let writer = kv.clone();
         let writes = tokio::spawn(async move {
-            for n in 0..100 {
+            for n in 0..sized(10, 100) {
                 writer.put(format!("big/{}", n % 7), n.to_string()).await?;
                 writer.put("elsewhere", "x").await?;
             }
@@ -145,7 +145,7 @@ async fn a_list_and_a_watch_have_no_gap() {
                 .await
         });
         let mut revision = pairs.iter().map(|pair| pair.modified).max().expect("some");
-        for n in 0..100 {
+        for n in 0..sized(10, 100) {
             let event = soon(watch.next()).await.expect("an event");
             let KeyEvent::Put(pair) = event else {
                 panic!("{event:?}")
@@ -207,8 +207,8 @@ async fn a_lease_ends_when_nobody_keeps_it() {
     let granted = kv.grant(Duration::from_secs(3)).await.expect("granted");
     let lease = granted.lease();
     kv.put_with("here", "yes", Some(lease)).await.expect("put");
-    for _ in 0..21 {
-        // More than twice the lease's time in all: without the keep-alives it would end.
+    for _ in 0..sized(14, 21) {
+        // More than the lease's time in all: without the keep-alives it would end.
         tokio::time::sleep(Duration::from_millis(300)).await;
         kv.keep_alive(lease).await.expect("it lives");
     }
@@ -236,7 +236,7 @@ async fn a_lock_goes_from_hand_to_hand() {
     let kvs = [cluster.nodes[0].kv(), cluster.client().await];
     let mut sessions = Vec::new();
     for kv in [&kvs[0], &kvs[1], &kvs[1], &kvs[0]] {
-        let session = Session::begin(kv, Duration::from_secs(5)).await;
+        let session = Session::begin(kv, time_limit(Duration::from_secs(5))).await;
         sessions.push(session.expect("a session"));
     }
     let first = soon(sessions[0].lock("press")).await.expect("free");
@@ -303,7 +303,7 @@ async fn a_lock_that_is_taken_away_is_lost() {
 async fn a_semaphore_has_so_many_places() {
     let cluster = Cluster::start().await;
     let kv = cluster.client().await;
-    let session = Session::begin(&kv, Duration::from_secs(5))
+    let session = Session::begin(&kv, time_limit(Duration::from_secs(5)))
         .await
         .expect("one");
     let places = [
@@ -417,7 +417,7 @@ async fn work_is_shared_among_who_is_there() {
 async fn a_session_ends_first_for_its_holder() {
     let cluster = Cluster::start().await;
     let (kv, other) = (cluster.client().await, cluster.nodes[0].kv());
-    let ttl = Duration::from_secs(3);
+    let ttl = Duration::from_secs(sized(6, 3));
     let session = Session::begin(&kv, ttl).await.expect("a session");
     let held = session.lock("press").await.expect("free");
     // The leader confirms a keep-alive that was sent after the first deadline.
@@ -477,7 +477,10 @@ async fn an_ended_session_is_alive_for_nobody() {
 #[tokio::test]
 async fn a_release_in_vain_is_made_good() {
     let mut cluster = Cluster::start().await;
-    let kv = cluster.client().await.with_timeout(Duration::from_secs(2));
+    let kv = cluster
+        .client()
+        .await
+        .with_timeout(Duration::from_secs(sized(4, 2)));
     let session = Session::begin(&kv, SOON * 6).await.expect("a session");
     let mut held = Vec::new();
     for name in ["released", "dropped", "dropped elsewhere"] {

@@ -5,12 +5,12 @@ use std::time::Duration;
 use raft_over_mqtt::{RaftNode, Status};
 use testkit::{Broker, TempDir, wait_for_async};
 
-use crate::common::{NAMES, SOON, mqtt, start_all, voter, within};
+use crate::common::{NAMES, SOON, mqtt, start_all, steady, voter, within};
 
 /// A cluster of these, all of its nodes in this process.
 async fn cluster(url: &str, names: [&str; 3], dir: &TempDir) -> Vec<RaftNode> {
     start_all(names, |name| {
-        let node = voter(mqtt(url), name, dir);
+        let node = steady(voter(mqtt(url), name, dir));
         node.cluster("plant-a").voters(names)
     })
     .await
@@ -89,7 +89,7 @@ async fn a_copied_voter_stops_when_it_meets_its_original() {
         let file = file.expect("an entry");
         std::fs::copy(file.path(), copy.join(file.file_name())).expect("a copy");
     }
-    let copied = voter(mqtt(&there.url()), "gw-3", &elsewhere).cluster("plant-a");
+    let copied = steady(voter(mqtt(&there.url()), "gw-3", &elsewhere)).cluster("plant-a");
     let copied = copied.start().await.expect("the copy starts");
     // The original has to have known its leader for ten seconds, or neither goes on. No setting shortens that.
     let has_leader = || copied.status().leader.is_some();

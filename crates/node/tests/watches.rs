@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use mqtt::{Event, Qos};
 use raft_over_mqtt::{Action, Client, Error, KeyEvent, KeyRange, Kv, RaftNode, Session, Watch};
-use testkit::{Broker, TempDir};
+use testkit::{Broker, TempDir, sized};
 use tokio::sync::mpsc;
 
 use crate::common::{SOON, mqtt, subscribe, voter, within};
@@ -59,29 +59,30 @@ fn follow(mut watch: Watch, told: &mpsc::UnboundedSender<Result<u64, Error>>) {
 /// One change of one key that thousands watch, at the node itself and from a hundred clients.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn thousands_that_watch_one_key_are_told_soon() {
-    const WATCHES: usize = 5_000;
+    // A sample still has several times as many watches as a node serves in one step.
+    let watches = sized(500, 5_000);
     let _turn = testkit::Turn::timed_and_heavy();
     let cluster = Cluster::start().await;
     let mut kvs = vec![cluster.node.kv()];
     // With a hundred clients' sockets, Wine's server uses a whole core to pass on a few packets a second.
-    for _ in 0..if cfg!(windows) { 20 } else { 100 } {
+    for _ in 0..sized(5, if cfg!(windows) { 20 } else { 100 }) {
         kvs.push(cluster.client().await);
     }
     for kvs in [&kvs[..1], &kvs[1..]] {
         let (told, mut hears) = mpsc::unbounded_channel();
         let from = kvs[0].put("w/start", "x").await.expect("a write").revision + 1;
-        for n in 0..WATCHES {
+        for n in 0..watches {
             let kv = &kvs[n % kvs.len()];
             follow(kv.watch(KeyRange::Key("w/all".into()), from), &told);
         }
         for _ in 0..3 {
             let begun = Instant::now();
             let written = kvs[0].put("w/all", "x").await.expect("a write").revision;
-            for _ in 0..WATCHES {
+            for _ in 0..watches {
                 assert_eq!(next(&mut hears).await.expect("a change"), written);
             }
             let took = begun.elapsed();
-            println!("{WATCHES} watches of {} handles: {took:?}", kvs.len());
+            println!("{watches} watches of {} handles: {took:?}", kvs.len());
             assert!(took < testkit::time_limit(TOLD), "{took:?}");
         }
     }
@@ -125,7 +126,9 @@ async fn a_change_is_sent_once_to_each_client() {
         }
     }
     let changes = CHANGES * VALUE;
-    assert!((changes..changes * 5 / 4).contains(&bytes), "{bytes} bytes");
+    // On a busy machine, a change is sent again if its receipt is late. A copy for each watch would make twenty.
+    let limit = sized(changes * 5, changes * 5 / 4);
+    assert!((changes..limit).contains(&bytes), "{bytes} bytes");
 }
 
 /// The watch that is one too many is told so, with the limit; the others hear what they watch.
@@ -154,7 +157,7 @@ async fn one_watch_too_many_is_refused() {
 /// A lock beyond the limit of watches is read instead, ever more rarely, but once in its TTL.
 #[tokio::test]
 async fn a_lock_that_cannot_be_watched_is_lost_within_its_ttl() {
-    const TTL: Duration = Duration::from_secs(3);
+    let ttl = Duration::from_secs(sized(10, 3));
     let cluster = Cluster::start().await;
     let client = cluster.client().await;
     let (told, mut hears) = mpsc::unbounded_channel();
@@ -163,10 +166,10 @@ async fn a_lock_that_cannot_be_watched_is_lost_within_its_ttl() {
         follow(client.watch(key, 1), &told);
     }
     assert!(next(&mut hears).await.is_err(), "one too many");
-    let session = Session::begin(&client, TTL).await.expect("a session");
+    let session = Session::begin(&client, ttl).await.expect("a session");
     let held = session.lock("press").await.expect("it is free");
-    // Pauses that doubled without that bound would end after 15 and 31 s.
-    let kept = tokio::time::timeout(Duration::from_secs(16), held.lost()).await;
+    // Pauses that doubled without that bound would end after 15 and 31 s. A sample only checks that the lock is read again.
+    let kept = tokio::time::timeout(Duration::from_secs(sized(2, 16)), held.lost()).await;
     assert!(kept.is_err(), "it is held");
     let remove = Action::Delete(KeyRange::Prefix("_/lock/press/".into()));
     let transaction = raft_over_mqtt::Transaction {
@@ -175,6 +178,6 @@ async fn a_lock_that_cannot_be_watched_is_lost_within_its_ttl() {
     };
     let removed = cluster.node.kv().transact(transaction).await;
     removed.expect("a write");
-    within(3 * TTL, held.lost()).await;
+    within(3 * ttl, held.lost()).await;
     assert!(session.is_alive());
 }

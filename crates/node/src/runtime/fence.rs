@@ -151,14 +151,16 @@ fn wait(shell: &mut Child, timeout: Duration, is_cancelled: &AtomicBool) -> Outc
             format!("it had not ended after {timeout:?}, and was killed")
         }
     };
-    Err(Unconfirmed::Failed(
-        match output.recv_timeout(LAST_OUTPUT) {
-            Ok(line) if !line.is_empty() => {
-                format!("{end}: {}", short_line(&mqtt::input::redact(&line), LOGGED))
-            }
-            _ => end,
-        },
-    ))
+    let patience = LAST_OUTPUT;
+    // The unit tests assert the last line, which comes late on a busy machine.
+    #[cfg(test)]
+    let patience = testkit::time_limit(patience);
+    Err(Unconfirmed::Failed(match output.recv_timeout(patience) {
+        Ok(line) if !line.is_empty() => {
+            format!("{end}: {}", short_line(&mqtt::input::redact(&line), LOGGED))
+        }
+        _ => end,
+    }))
 }
 
 /// Reads a pipe to its end, and sends the last line that is not blank.

@@ -9,6 +9,9 @@ use testkit::{TempDir, wait_for_async};
 /// Long enough for anything that works at all, on a busy machine.
 pub(crate) const SOON: Duration = Duration::from_secs(30);
 
+/// Long enough that a busy machine does not let it lapse.
+pub(crate) const STEADY_LEASE: Duration = Duration::from_secs(3);
+
 pub(crate) const NAMES: [&str; 3] = ["gw-1", "gw-2", "gw-3"];
 
 pub(crate) fn mqtt(url: &str) -> Mqtt {
@@ -21,6 +24,14 @@ pub(crate) fn voter(mqtt: Mqtt, name: &str, dir: &TempDir) -> NodeBuilder {
         .voters(NAMES)
         .data_dir(dir.path().join(name))
         .insecure()
+}
+
+/// For a test that an unplanned election would fail. At full size, the node keeps its timing.
+pub(crate) fn steady(node: NodeBuilder) -> NodeBuilder {
+    match testkit::is_full() {
+        true => node,
+        false => node.election_timeout(STEADY_LEASE),
+    }
 }
 
 /// Starts a node for each name, one after the other.

@@ -43,7 +43,7 @@ const FAULTS: [(&str, Fault); 9] = [
 #[test]
 fn no_acknowledged_write_is_lost() {
     let faults = number_from_env("MQRAFT_KEY_FAULTS", sized(2, 9)) as usize;
-    let lanes = number_from_env("MQRAFT_KEY_LANES", sized(2, 3)) as usize;
+    let lanes = number_from_env("MQRAFT_KEY_LANES", sized(1, 3)) as usize;
     let seed = number_from_env("MQRAFT_SEED", 1);
     let run = |lane: usize| {
         let (mut site, mut rng) = (Site::start(), Rng::with_seed(seed + lane as u64));

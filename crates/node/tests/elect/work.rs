@@ -8,21 +8,22 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use raft_over_mqtt::RaftNode;
 use raft_over_mqtt::presence::{PresenceChange, PresenceChanges, PresenceEvent};
 use raft_over_mqtt::testing::TestCluster;
+use raft_over_mqtt::{NodeBuilder, RaftNode};
 use testkit::{Rng, number_from_env, sized};
 use tokio::sync::mpsc::unbounded_channel;
 use tokio::task::JoinSet;
 
-use crate::common::{NAMES, SOON, within};
+use crate::common::{NAMES, SOON, steady, within};
 
 /// The first node has the best metric.
+fn ranked(url: &str, name: &str) -> raft_over_mqtt::Result<NodeBuilder> {
+    Ok(RaftNode::elect(url, name)?.metric(name[3..].parse().unwrap()))
+}
+
 async fn cluster(names: &[&str]) -> TestCluster {
-    TestCluster::start_with(names.iter().copied(), |url, name| {
-        Ok(RaftNode::elect(url, name)?.metric(name[3..].parse().unwrap()))
-    })
-    .await
+    TestCluster::start_with(names.iter().copied(), ranked).await
 }
 
 /// Unlike `is_leader`, this does not make the node compete.
@@ -74,7 +75,8 @@ async fn a_node_that_shuts_down_does_not_get_the_lead_back() {
 
 #[tokio::test]
 async fn no_work_starts_while_all_nodes_shut_down() {
-    let cluster = cluster(&NAMES[..2]).await;
+    let names = NAMES[..2].iter().copied();
+    let cluster = TestCluster::start_with(names, |url, name| ranked(url, name).map(steady)).await;
     cluster.leader().await.put("door", "open").await.unwrap();
     let (starts, mut start) = unbounded_channel();
     for node in cluster.nodes() {
@@ -245,7 +247,7 @@ fn after_every_fault_some_node_works_and_events_add_up() {
 
 async fn strike(seed: u64, faults: u64) {
     let mut rng = Rng::with_seed(seed);
-    let names = &["gw-1", "gw-2", "gw-3", "gw-4", "gw-5", "gw-6"][..rng.usize(2..=6)];
+    let names = &["gw-1", "gw-2", "gw-3", "gw-4", "gw-5", "gw-6"][..rng.usize(2..=sized(3, 6))];
     let (mut cluster, steps) = (cluster(names).await, Arc::<AtomicU64>::default());
     let mut programs: BTreeMap<&str, Program> = names
         .iter()

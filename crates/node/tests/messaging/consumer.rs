@@ -5,7 +5,7 @@ use std::time::Duration;
 use raft_over_mqtt::messaging::{Messaging, PublishOptions, Qos, Subscription};
 use raft_over_mqtt::testing::TestCluster;
 use raft_over_mqtt::{Error, ErrorKind, Mqtt, RaftNode, Result, Version};
-use testkit::{Broker, SlowPath, TempDir, Text, require_mosquitto, wait_for_answer};
+use testkit::{Broker, SlowPath, TempDir, Text, require_mosquitto, sized, wait_for_answer};
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 
@@ -274,8 +274,10 @@ async fn a_backlog_beyond_the_buffer_arrives_once_and_in_order() {
     let (all_sent, is_sent) = tokio::sync::watch::channel(false);
     let consuming = node.consume("test", ["in/+"], async |message, out| {
         drop(is_sent.clone().wait_for(|it| *it).await);
-        for _ in 0..if message.topic == "in/0" { 1_000 } else { 0 } {
-            out.publish("other", "").await?;
+        if message.topic == "in/0" {
+            for _ in 0..sized(100, 1_000) {
+                out.publish("other", "").await?;
+            }
         }
         out.publish("out", message.topic).await
     });

@@ -11,7 +11,7 @@ use raft_over_mqtt::state_machine::{Replicated, StateMachine};
 use raft_over_mqtt::testing::TestCluster;
 use raft_over_mqtt::{Error, KeyEvent, Kv, RaftNode};
 use serde::{Deserialize, Serialize};
-use testkit::{Rng, Turn, number_from_env};
+use testkit::{Rng, Turn, number_from_env, sized};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -129,8 +129,10 @@ async fn a_machine_agrees_with_a_plain_model_under_random_faults() {
             RestartBroker,
             KillAllDuringSnapshot,
         ];
-        world.rng.shuffle(&mut strikes);
-        for strike in strikes {
+        // A sample stops before the faults that need hundreds of commands.
+        let strikes = &mut strikes[..sized(3, 7)];
+        world.rng.shuffle(strikes);
+        for strike in strikes.iter().copied() {
             println!("{strike:?}");
             world.strike(strike).await;
             world.progress(30).await;
@@ -156,7 +158,8 @@ impl World {
         println!("MQRAFT_SEED={seed}");
         // Megabytes of commands delay heartbeats in a debug build, so the default of 150 ms would keep deposing leaders.
         let cluster = TestCluster::start_with(NAMES, |url, name| {
-            Ok(RaftNode::initialize(mqtt(url), name).election_timeout(Duration::from_secs(1)))
+            Ok(RaftNode::initialize(mqtt(url), name)
+                .election_timeout(Duration::from_secs(sized(2, 1))))
         })
         .await;
         let mut world = World {
@@ -263,7 +266,9 @@ impl World {
                 .cluster
                 .node(node)
                 .kv()
-                .with_timeout(Duration::from_millis(self.rng.u64(800..1_500))),
+                .with_timeout(Duration::from_millis(
+                    self.rng.u64(sized(1_600..3_000, 800..1_500)),
+                )),
         };
         let mut process = JoinSet::new();
         process.spawn(run(name, kv, self.rng.fork(), Arc::clone(&self.history)));
