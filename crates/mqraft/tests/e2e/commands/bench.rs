@@ -6,53 +6,73 @@ use std::fs;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use raft_over_mqtt::{Mqtt, Probe};
 use rustix::process::Signal;
 use serde_json::Value;
 use testkit::{
-    Answer, Bench, Broker, Certificates, PATIENCE, Process, Text, eventually, require_mosquitto,
-    wait_for,
+    Answer, Bench, Broker, Certificates, PlainClient, Process, Text, eventually, is_full,
+    require_mosquitto, sized, wait_for,
 };
 
 /// A benchmark does a fixed amount of work, so unlike other commands it takes longer on a slower machine.
 const BENCHMARK_DEADLINE: Duration = Duration::from_secs(300);
 
+type Rows = &'static [&'static str];
+
 /// Each measure short, with the rows of its floor and its own: its help explains those.
-const MEASURES: [(&str, &[&str], &[&str]); 5] = [
-    (
-        "latency --puts 40",
-        &["sync", "round_trip", "commit", "asked_commit"],
-        &["leader", "follower", "client"],
-    ),
-    (
-        "throughput --clients 8 --seconds 1 --size 64",
-        &["publishes", "batches"],
-        &["leader", "client"],
-    ),
-    (
-        "failover --kills 2 --transfers 2 --stops 2 --election-timeout 500ms",
-        &["round_trip", "will"],
-        &[
-            "elected",
-            "first_commit",
-            "exclusive",
-            "transfer",
-            "transfer_gap",
-            "stop",
-            "stop_gap",
-        ],
-    ),
-    (
-        "fanout --watchers 4 --puts 10",
-        &["fanout"],
-        &["put", "last_watcher", "publishes_per_put", "bytes_per_put"],
-    ),
-    (
-        "presence --observers 5 --kills 2",
-        &["sessions", "session", "will"],
-        &["all_agreed", "arrival", "departure"],
-    ),
-];
+///
+/// A sample does less work, and has an election timeout with which a slow machine keeps its leader.
+fn measures() -> [(&'static str, Rows, Rows); 5] {
+    [
+        (
+            sized(
+                "latency --puts 10 --election-timeout 3s",
+                "latency --puts 40",
+            ),
+            &["sync", "round_trip", "commit", "asked_commit"],
+            &["leader", "follower", "client"],
+        ),
+        (
+            sized(
+                "throughput --clients 2 --seconds 1 --size 64 --election-timeout 3s",
+                "throughput --clients 8 --seconds 1 --size 64",
+            ),
+            &["publishes", "batches"],
+            &["leader", "client"],
+        ),
+        (
+            sized(
+                "failover --kills 1 --transfers 1 --stops 1 --election-timeout 3s",
+                "failover --kills 2 --transfers 2 --stops 2 --election-timeout 500ms",
+            ),
+            &["round_trip", "will"],
+            &[
+                "elected",
+                "first_commit",
+                "exclusive",
+                "transfer",
+                "transfer_gap",
+                "stop",
+                "stop_gap",
+            ],
+        ),
+        (
+            sized(
+                "fanout --watchers 2 --puts 5 --election-timeout 3s",
+                "fanout --watchers 4 --puts 10",
+            ),
+            &["fanout"],
+            &["put", "last_watcher", "publishes_per_put", "bytes_per_put"],
+        ),
+        (
+            sized(
+                "presence --observers 2 --kills 1 --election-timeout 3s",
+                "presence --observers 5 --kills 2",
+            ),
+            &["sessions", "session", "will"],
+            &["all_agreed", "arrival", "departure"],
+        ),
+    ]
+}
 
 /// On a broker that others use: every row is there, and what the broker retains afterwards is theirs.
 #[test]
@@ -61,9 +81,9 @@ fn every_measure_answers_and_leaves_a_shared_broker_as_it_was() {
     let bench = Bench::start();
     let _live = bench.lone_voter();
     bench.ask_ok("put door open");
+    eventually!(|| retained(&bench.url()).contains(&"raft/default/leader".to_owned()));
     let before = retained(&bench.url());
-    assert!(before.iter().any(|topic| topic == "raft/default/leader"));
-    for (measure, floor, ours) in MEASURES {
+    for (measure, floor, ours) in measures() {
         let words = format!("bench {measure} --broker {} -o json", bench.url());
         let answer = run(&bench, &words).expect_exit(0).json();
         assert_eq!(answer["complete"], true, "{answer}");
@@ -82,7 +102,7 @@ fn every_measure_answers_and_leaves_a_shared_broker_as_it_was() {
 fn without_a_broker_it_brings_one_along() {
     let _turn = testkit::Turn::timed_and_heavy();
     let bench = Bench::without_broker();
-    for (measure, floor, ours) in testkit::sample(1, MEASURES) {
+    for (measure, floor, ours) in testkit::sample(1, measures()) {
         let text = run(&bench, &format!("bench {measure}"))
             .expect_exit(0)
             .stdout;
@@ -131,10 +151,11 @@ fn several_brokers_are_measured_together() {
         .each_ref()
         .map(|url| format!("--broker {url}"))
         .join(" ");
-    let words = format!("bench latency --puts 20 {flags} -o json");
+    let latency = sized(measures()[0].0, "latency --puts 20");
+    let words = format!("bench {latency} {flags} -o json");
     let answer = run(&bench, &words).expect_exit(0).json();
     assert_eq!(answer["broker"], urls.join(", "));
-    rows(&answer["ours"], MEASURES[0].2);
+    rows(&answer["ours"], measures()[0].2);
     for url in urls {
         assert_eq!(retained(&url), [""; 0]);
     }
@@ -151,14 +172,15 @@ fn a_broker_with_passwords_and_an_acl_will_do() {
         .start();
     let bench = Bench::of(broker);
     let password = bench.write("password", "a secret\n");
+    let latency = sized(measures()[0].0, "latency --puts 20");
     let words = format!(
-        "bench latency --puts 20 --prefix plant/bench --username ann --password-file {} \
+        "bench {latency} --prefix plant/bench --username ann --password-file {} \
          --broker {} -o json",
         password.display(),
         bench.url()
     );
     let answer = run(&bench, &words).expect_exit(0).json();
-    rows(&answer["ours"], MEASURES[0].2);
+    rows(&answer["ours"], measures()[0].2);
 }
 
 /// The nodes and observers are let in as the bench is: here by certificates, named in the environment.
@@ -171,7 +193,7 @@ fn a_broker_that_asks_for_certificates_will_do() {
     let url = bench.mosquitto().tls_url();
     let client = certificates.client("bench");
     for at in [0, 4] {
-        let (measure, _, ours) = MEASURES[at];
+        let (measure, _, ours) = measures()[at];
         let temp = temp(&bench);
         let mut command = bench.command(&format!("bench {measure} -o json"));
         command
@@ -212,7 +234,7 @@ fn a_bench_that_cannot_work_says_why() {
 #[test]
 fn the_documented_rows_are_the_programs() {
     let bench = Bench::without_broker();
-    for (measure, floor, ours) in MEASURES {
+    for (measure, floor, ours) in measures() {
         let name = measure.split(' ').next().unwrap();
         let help = bench.run_ok(&format!("bench {name} --help"));
         let details = help.stdout.split_once("Details:").expect(name).1;
@@ -261,7 +283,12 @@ fn rows(part: &Value, keys: &[&str]) {
             continue;
         };
         if let Some(rate) = fields.get("per_second") {
-            assert!(rate.as_f64().unwrap() > 0.0, "{key}: {row}");
+            let rate = rate.as_f64().unwrap();
+            // A slow machine may complete nothing during the measured second.
+            if rate == 0.0 && !is_full() {
+                continue;
+            }
+            assert!(rate > 0.0, "{key}: {row}");
         }
         if fields.contains_key("count") {
             assert!(row["count"].as_u64().unwrap() > 0, "{key}: {row}");
@@ -274,23 +301,8 @@ fn rows(part: &Value, keys: &[&str]) {
 
 /// The topics that the broker retains something on.
 fn retained(url: &str) -> Vec<String> {
-    testkit::runtime().block_on(async {
-        let mqtt = Mqtt::new(url).unwrap();
-        let mut probe = Probe::connect(mqtt, &["#".to_owned()], PATIENCE)
-            .await
-            .unwrap();
-        let mut topics = Vec::new();
-        // What is retained comes first; a live cluster is never quiet.
-        let end = tokio::time::Instant::now() + Duration::from_millis(500);
-        while let Ok(message) = tokio::time::timeout_at(end, probe.next()).await {
-            topics.push(message.unwrap().topic);
-        }
-        probe.close().await;
-        topics.sort();
-        topics.dedup();
-        topics.retain(|topic| !topic.contains("/rpc/"));
-        topics
-    })
+    let messages = PlainClient::connect(url).retained("#");
+    messages.into_iter().map(|message| message.topic).collect()
 }
 
 fn finish(command: std::process::Command, bench: &Bench) -> Answer {

@@ -1,6 +1,6 @@
 //! A command that fails names the cause.
 
-use testkit::{Answer, Bench, Broker, Text};
+use testkit::{Answer, Bench, Broker, Text, sized};
 
 #[test]
 fn a_voter_that_has_got_a_wrong_key_file_is_not_just_called_offline() {
@@ -15,8 +15,11 @@ fn a_voter_that_has_got_a_wrong_key_file_is_not_just_called_offline() {
     nodes[0].expect_soon(|| status().contains("3 of 3 voters online"));
 
     std::fs::rename(wrong, own).expect("the file is replaced");
-    nodes[2].expect_soon(|| status().contains("degraded: gw-3 is online with another cluster key"));
-    let page = status();
+    let mut page = String::new();
+    nodes[2].expect_soon(|| {
+        page = status();
+        page.contains("degraded: gw-3 is online with another cluster key")
+    });
     assert!(
         page.contains("gw-3  other key") && !page.contains("offline"),
         "{page}"
@@ -35,7 +38,8 @@ fn a_wrong_cluster_prefix_or_key_is_named() {
     let open = bench.launch_node("b", "--voters b --prefix site/7 --cluster open");
     keyed.expect_log("is_leader is true");
     open.expect_log("is_leader is true");
-    let ask = |words: &str| bench.run(&format!("{words} {broker} --timeout 1s"));
+    let timeout = sized("3s", "1s");
+    let ask = |words: &str| bench.run(&format!("{words} {broker} --timeout {timeout}"));
     for (words, code, why) in [
         (
             "status --cluster-key-file right",

@@ -7,7 +7,18 @@ use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 use serde_json::Value;
-use testkit::{Answer, Bench, Broker, Certificates, Process, Text, VOTERS, eventually};
+use testkit::{Answer, Bench, Broker, Certificates, Process, Text, VOTERS, eventually, sized};
+
+/// The flag for a command that is meant to time out. A sample leaves a slow machine the time to connect first.
+fn short_timeout(exact: &str) -> String {
+    format!("--timeout {}", sized("2s", exact))
+}
+
+/// Three voters that keep their leader on a slow machine.
+fn steady_cluster(bench: &Bench) -> Vec<Process> {
+    let timing = sized("--election-timeout 3s", "");
+    bench.cluster(&format!("{} {timing}", bench.insecure()))
+}
 
 // The quick start.
 
@@ -53,7 +64,7 @@ fn a_cluster_key_opens_the_cluster_and_nothing_else_does() {
     assert_eq!(bench.run(&format!("get door {flags}")).stdout, "open");
 
     bench
-        .run(&format!("get door {} --timeout 300ms", bench.insecure()))
+        .ask(&format!("get door {}", short_timeout("300ms")))
         .expect_exit(4);
     let other = bench.path("other-key");
     bench.run_ok(&format!("keygen {}", other.display()));
@@ -68,7 +79,8 @@ fn a_cluster_key_opens_the_cluster_and_nothing_else_does() {
 #[test]
 fn every_question_is_answered_as_text_and_as_json() {
     let bench = Bench::start();
-    let _nodes = bench.cluster_with_leader();
+    let _nodes = steady_cluster(&bench);
+    bench.await_leader();
     let run = |command: &str| bench.ask(command);
     let json = |command: &str| run(&format!("{command} -o json")).json();
 
@@ -103,7 +115,8 @@ fn every_question_is_answered_as_text_and_as_json() {
     let stale = || json("get --stale --from gw-2 door")["value"] == "shut";
     eventually!(stale);
     assert_eq!(json("get --stale door")["key"], "door");
-    run("get --stale --from gw-9 door --timeout 300ms").expect_failure(4, "gw-9");
+    let timeout = short_timeout("300ms");
+    run(&format!("get --stale --from gw-9 door {timeout}")).expect_failure(4, "gw-9");
 
     let leader = run("leader").expect_exit(0).stdout;
     assert!(
@@ -113,30 +126,35 @@ fn every_question_is_answered_as_text_and_as_json() {
         "{leader}"
     );
     assert_eq!(json("leader")["leader"], leader.trim_end());
-    let status = json("status");
-    assert_eq!(status["nodes"].as_array().unwrap().len(), 3);
+    // A node that answers late is left out, so each check waits for an answer with all three.
+    let mut status = Value::Null;
+    let has_all = || {
+        status = json("status");
+        status["nodes"].as_array().unwrap().len() == 3
+    };
+    eventually!(has_all, "{status}");
     assert_eq!(status["leader"], leader.trim_end());
-    let table = run("status").expect_exit(0).stdout;
-    let verdict = table.lines().last().unwrap_or_default();
-    let shown = (
-        table.lines().count(),
-        verdict.ends_with("3 of 3 voters online"),
-    );
-    assert_eq!(shown, (6, true), "{table}");
+    let mut table = String::new();
+    let has_all = || {
+        table = run("status").expect_exit(0).stdout;
+        table.ends_with("3 of 3 voters online\n")
+    };
+    eventually!(has_all, "{table}");
+    assert_eq!(table.lines().count(), 6, "{table}");
     assert!(table.lines().all(|line| line.len() <= 80), "{table}");
-    let members = json("members");
     let voter = |member: &Value| member["voter"] == true && member["present"] == true;
-    assert!(
-        members["members"].as_array().unwrap().iter().all(voter),
-        "{members}"
-    );
+    let has_all = || {
+        let members = json("members");
+        members["members"].as_array().unwrap().iter().all(voter)
+    };
+    eventually!(has_all, "{}", json("members"));
 }
 
 /// `leader --watch` prints a line for the leader, and another one when it changes.
 #[test]
 fn a_watcher_sees_the_leader_change() {
     let bench = Bench::start();
-    let mut nodes = bench.cluster(&bench.insecure());
+    let mut nodes = steady_cluster(&bench);
     let first = bench.await_leader();
     let watch = bench.launch("leader --watch");
     let lines = || {
@@ -419,7 +437,7 @@ fn commands_find_the_configuration_in_its_usual_place() {
         }
         Answer::of(command, &bench)
     };
-    ask("status --timeout 200ms").expect_failure(3, "cannot reach the broker");
+    ask(&format!("status {}", short_timeout("200ms"))).expect_failure(3, "cannot reach the broker");
     let flag = ask("status --timeout 200ms --broker nonsense --insecure").expect_exit(2);
     assert!(flag.stderr.contains("--broker: "), "a flag wins: {flag:?}");
     let shown = config.display().to_string();
@@ -435,8 +453,9 @@ fn commands_find_the_configuration_in_its_usual_place() {
 #[test]
 fn a_failure_is_json_where_json_was_asked_for() {
     let bench = Bench::without_broker();
-    let status = "status -o json --broker mqtt://127.0.0.1:1 --insecure --timeout 200ms";
-    let failed = bench.run(status).expect_exit(3);
+    let status = "status -o json --broker mqtt://127.0.0.1:1 --insecure";
+    let status = format!("{status} {}", short_timeout("200ms"));
+    let failed = bench.run(&status).expect_exit(3);
     let failure: Value = serde_json::from_str(&failed.stderr).unwrap();
     assert_eq!(failure["exit_code"], 3);
     assert!(
@@ -718,7 +737,13 @@ fn a_trouble_is_shown_with_the_status() {
     let shown = || bench.ask("status").stdout;
     let line = "gw-2: gw-1 and this node were started differently";
     eventually!(|| shown().contains(line), "{}", shown());
-    let json = bench.ask("status -o json").json();
+    // gw-1 may notice the difference later than gw-2.
+    let mut json = Value::Null;
+    let has_noticed = || {
+        json = bench.ask("status -o json").json();
+        json["nodes"][0]["trouble"].is_string()
+    };
+    eventually!(has_noticed, "{json}");
     let trouble = json["nodes"][0]["trouble"].as_str().expect("a trouble");
     trouble.assert_contains("started differently");
 }
@@ -748,9 +773,9 @@ fn a_wiped_voter_is_not_shown_as_a_voter() {
     let _wiped = bench.process(&bench.node("gw-3", &bench.insecure()));
     let shown = || bench.ask("members").stdout;
     let expected = "gw-3  observer  yes\ngw-3  voter     no\n";
-    eventually!(|| shown().contains(expected), "{}", shown());
     let advice = "gw-3: the voter gw-3 is gone: this node has the same name but a new node id";
-    assert!(shown().contains(advice), "{}", shown());
+    let has_both = |page: &str| page.contains(expected) && page.contains(advice);
+    eventually!(|| has_both(&shown()), "{}", shown());
 }
 
 // The small commands.

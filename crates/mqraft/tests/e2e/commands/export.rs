@@ -1,7 +1,7 @@
 //! `mqraft export`, `import` and `put --ttl`.
 
 use serde_json::json;
-use testkit::{Bench, Text, eventually};
+use testkit::{Bench, Text, eventually, sized};
 
 #[test]
 fn keys_move_to_another_cluster() {
@@ -82,7 +82,8 @@ fn a_key_expires_and_leaves_no_leases_behind() {
     assert_eq!(leases.lines().count(), 2, "{leases}");
     assert_eq!(bench.ask_ok("list").stdout, "alive\t1\nother\t0\n");
 
-    bench.ask_ok("put alive 2 --ttl 200ms");
+    // The lease has to last from its grant until the put.
+    bench.ask_ok(&format!("put alive 2 --ttl {}", sized("3s", "200ms")));
     eventually!(|| bench.ask("get alive").code == Some(1), "it stays");
     assert_eq!(bench.ask_ok("lease list").stdout, own);
     bench

@@ -6,7 +6,7 @@ use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use testkit::{Answer, Bench, Broker, Certificates, Process, Text, eventually};
+use testkit::{Answer, Bench, Broker, Certificates, Process, Text, eventually, sized};
 
 /// With what people get wrong about passwords: a space at its end, and a quote.
 const PASSWORD: &str = "se\"cret ";
@@ -29,6 +29,13 @@ fn saved(text: &str) -> Vec<(&'static str, Vec<u8>)> {
         ("no line end", text.trim_end_matches('\n').into()),
         ("empty lines after it", format!("{text}\n\r\n").into()),
     ]
+}
+
+/// The forms to try on the input with this number: all at full size. A sample takes two, and the next two for the next
+/// input.
+fn forms_for<T>(number: usize, forms: &[T]) -> impl Iterator<Item = &T> {
+    let (first, count) = sized((2 * number, 2), (0, forms.len()));
+    forms.iter().cycle().skip(first).take(count)
 }
 
 /// A node behind TLS, a password and a key, and everything that one needs to ask it, as files.
@@ -54,9 +61,10 @@ impl Site {
         bench.write("password", PASSWORD);
         bench.keygen("cluster.key");
         let url = bench.mosquitto().tls_url();
+        let timeout = sized("30s", "5s");
         let settings = format!(
             "# What to ask.\nbroker = \"{url}\"\nusername = \"ann\"\npassword-file = \"password\"\nca = \"ca.pem\"\n\
-             cert = \"cert.pem\"\nkey = \"cert.key\"\nkey-file = \"cluster.key\"\ntimeout = \"5s\"\n\n[tags]\nsite = \"Köln\"\n"
+             cert = \"cert.pem\"\nkey = \"cert.key\"\nkey-file = \"cluster.key\"\ntimeout = \"{timeout}\"\n\n[tags]\nsite = \"Köln\"\n"
         );
         bench.write("mqraft.toml", settings);
         let node = bench.process(&format!(
@@ -81,17 +89,18 @@ impl Site {
 #[test]
 fn every_file_is_read_however_it_was_saved() {
     let site = Site::start();
-    for file in [
+    let files = [
         "mqraft.toml",
         "cluster.key",
         "password",
         "ca.pem",
         "cert.pem",
         "cert.key",
-    ] {
+    ];
+    for (number, file) in files.into_iter().enumerate() {
         let path = site.path(file);
         let clean = fs::read_to_string(&path).expect("text");
-        for (form, bytes) in saved(&clean) {
+        for (form, bytes) in forms_for(number, &saved(&clean)) {
             fs::write(&path, bytes).expect("a file");
             let got = site.ask("get door");
             assert_eq!(got.stdout, "open", "{file} with {form}: {got:?}");
@@ -145,7 +154,7 @@ fn every_variable_is_read_however_it_was_typed() {
         ("MQRAFT_CA", path("ca.pem")),
         ("MQRAFT_CERT", path("cert.pem")),
         ("MQRAFT_KEY", path("cert.key")),
-        ("MQRAFT_TIMEOUT", "5s".to_owned()),
+        ("MQRAFT_TIMEOUT", sized("30s", "5s").to_owned()),
         ("MQRAFT_INSECURE", "false".to_owned()),
     ];
     let get = |changed: &str, form: Typed<'_>| {
@@ -167,8 +176,8 @@ fn every_variable_is_read_however_it_was_typed() {
         ("a line end", &|value| format!("{value}\r\n")),
         ("quotes and spaces", &|value| format!("\" {value} \" ")),
     ];
-    for (name, _) in &variables {
-        for (form, typed) in &forms {
+    for (number, (name, _)) in variables.iter().enumerate() {
+        for (form, typed) in forms_for(number, &forms) {
             let got = get(name, typed);
             assert_eq!(got.stdout, "open", "{name} with {form}: {got:?}");
         }

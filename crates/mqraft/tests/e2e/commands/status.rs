@@ -41,8 +41,9 @@ fn the_verdict_is_told_to_people_and_scripts() {
     let metrics = shown.lines().skip(1).take(3);
     let metrics: Vec<_> = metrics.map(|row| row.split_whitespace().nth(3)).collect();
     assert_eq!(metrics, [Some("0"), Some("-"), Some("7")], "{shown}");
-    let listed = bench.ask("nodes").stdout;
-    listed.assert_contains("b     observer  -");
+    // The cluster agrees on an observer some time after it first answers.
+    let listed = || bench.ask("nodes").stdout;
+    eventually!(|| listed().contains("b     observer  -"), "{}", listed());
 
     let check = format!("status --check -o json {insecure}");
     let mut well = Value::Null;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::net::TcpListener;
 use std::time::{Duration, Instant};
 
-use testkit::{Answer, Bench, Process, Text, eventually};
+use testkit::{Answer, Bench, Process, Text, eventually, sample, sized};
 
 /// What a process needs beside on a busy machine.
 const SLACK: Duration = Duration::from_millis(1_500);
@@ -64,7 +64,7 @@ fn no_command_waits_longer_for_a_broker_that_accepts_and_is_silent() {
     let port = silent.local_addr().expect("an address").port();
     let begun = Instant::now();
     let start = |words: &&str| bench.process(&to(port, words, "2s"));
-    let mut all: Vec<Process> = COMMANDS.iter().map(start).collect();
+    let mut all: Vec<Process> = sample(7, COMMANDS).iter().map(start).collect();
     for command in &mut all {
         let code = command.exit_code();
         let said = command.log();
@@ -97,7 +97,7 @@ fn a_broker_that_appears_late_leaves_the_rest_of_the_time() {
     let start = |words: &&str| bench.process(&to(port, words, "6s"));
     let mut all: Vec<Process> = commands.iter().map(start).collect();
     // Late, but in time for one more attempt: commands pause for up to 1 s between theirs.
-    let late = || begun.elapsed() > Duration::from_millis(3_500);
+    let late = || begun.elapsed() > Duration::from_millis(sized(1_000, 3_500));
     eventually!(late);
     bench.broker().restart();
     for command in &mut all {
@@ -118,7 +118,7 @@ fn a_broker_that_dies_on_the_way_is_named_and_costs_no_more_time() {
     let mut bench = Bench::start();
     let port = bench.broker().port();
     let begun = Instant::now();
-    let mut put = bench.process(&to(port, "put door open", "3s"));
+    let mut put = bench.process(&to(port, "put door open", sized("5s", "3s")));
     eventually!(|| commands_that_asked(&mut bench) > 0);
     bench.broker().kill();
     let code = put.exit_code();

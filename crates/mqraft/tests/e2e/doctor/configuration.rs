@@ -9,10 +9,11 @@ use std::time::Duration;
 use raft_over_mqtt::KeyRing;
 use raft_over_mqtt::doctor::{Doctor, Finding, Severity};
 use testkit::{
-    Answer, Bench, Broker, Certificates, Process, Text, eventually, require_mosquitto, take_node,
+    Answer, Bench, Broker, Certificates, Process, Text, eventually, is_full, require_mosquitto,
+    take_node, time_limit,
 };
 
-use super::{at, doctor, examine, login, mqtt_options, password_of};
+use super::{at, doctor, enough_time, examine, login, mqtt_options, password_of};
 
 const USERS: [&str; 7] = [
     "gw-1",
@@ -23,6 +24,9 @@ const USERS: [&str; 7] = [
     "screen",
     "panel",
 ];
+
+/// How long to wait for a message.
+const BRIEFLY: Duration = Duration::from_secs(1);
 
 const PRINT: &str = "--voters gw-1,gw-2,gw-3 --observer gw-4.example --client ops --reader screen --asker panel \
                      --requests --request-write door/ --mirror door/";
@@ -89,10 +93,20 @@ fn a_cluster_works_under_the_printed_access_list() {
     let bench = broker_as_printed(PRINT);
     for id in ["gw-1", "gw-4.example"] {
         let wait = "--election-timeout 60s --voters gw-1,gw-2,gw-3 --requests --mirror door/";
-        let report = bench.run(&format!("doctor --id {id} {wait} {}", login(&bench, id)));
+        let report = bench.run(&format!(
+            "doctor --id {id} {wait} {} {}",
+            enough_time(),
+            login(&bench, id)
+        ));
         let report = report.expect_exit(0).stdout;
         report.assert_contains("fit for a node");
-        report.assert_lacks("note");
+        // On a slow machine, a late answer can look like Nagle's algorithm.
+        for line in report
+            .lines()
+            .filter(|line| is_full() || !line.contains("Nagle"))
+        {
+            assert!(!line.contains("note"), "{report}");
+        }
     }
     let start = |id: &str, voters: &str| {
         let dir = bench.path(id).display().to_string();
@@ -147,7 +161,9 @@ fn a_cluster_works_under_the_printed_access_list() {
         let (_screen, mut seen) = session(&bench, "screen", &["raft/default/#"]).await;
         let mut missing = vec!["raft/default/leader", "raft/default/kv/door/2"];
         while !missing.is_empty() {
-            let message = next_message(&mut seen).await.expect("what is retained");
+            let message = next_message(&mut seen, time_limit(BRIEFLY))
+                .await
+                .expect("what is retained");
             assert!(!message.topic.contains("/rpc/"), "{message:?}");
             missing.retain(|topic| *topic != message.topic);
         }
@@ -162,7 +178,7 @@ fn a_cluster_works_under_the_printed_access_list() {
                 false,
             );
             said.expect("a session");
-            if let Some(answer) = next_message(&mut heard).await {
+            if let Some(answer) = next_message(&mut heard, BRIEFLY).await {
                 break answer;
             }
         };
@@ -175,9 +191,8 @@ fn contains(bytes: &[u8], word: &str) -> bool {
     String::from_utf8_lossy(bytes).contains(word)
 }
 
-/// The next message, if one comes within a second.
-async fn next_message(events: &mut mqtt::Events) -> Option<mqtt::Incoming> {
-    let wait = Duration::from_secs(1);
+/// The next message, if one comes in time.
+async fn next_message(events: &mut mqtt::Events, wait: Duration) -> Option<mqtt::Incoming> {
     loop {
         match tokio::time::timeout(wait, events.next()).await.ok()?? {
             mqtt::Event::Message(message) => return Some(message),
@@ -227,16 +242,20 @@ fn nobody_publishes_as_another() {
             let said = honest.publish(topic, "honest".into(), mqtt::Qos::AtLeastOnce, false);
             said.expect("a session");
         }
-        let first = next_message(&mut heard).await.expect("a broadcast");
+        let first = next_message(&mut heard, time_limit(BRIEFLY))
+            .await
+            .expect("a broadcast");
         assert_eq!(
             first.topic, "raft/default/rpc/all/gw-1",
             "and nothing sent to gw-3"
         );
         for _ in 0..2 {
-            let message = next_message(&mut overheard).await.expect("what was honest");
+            let message = next_message(&mut overheard, time_limit(BRIEFLY))
+                .await
+                .expect("what was honest");
             assert_eq!(message.payload, "honest");
         }
-        assert!(next_message(&mut overheard).await.is_none());
+        assert!(next_message(&mut overheard, BRIEFLY).await.is_none());
         victim.disconnect().await;
     });
 }

@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 use raft_over_mqtt::DisconnectReason;
 use raft_over_mqtt::doctor::Finding;
 use serde_json::Value;
-use testkit::{Bench, Broker, SlowPath, Text, eventually};
+use testkit::{Bench, Broker, SlowPath, Text, eventually, sized};
 
-use super::{at, doctor, examine, retained};
+use super::{at, doctor, enough_time, examine, retained};
 
 /// A client that is not let in is told why, in the exit code's number; and a broker that hangs is not
 /// waited for beyond the time that was given.
@@ -60,7 +60,8 @@ fn several_brokers_are_checked_one_after_the_other() {
     let port = testkit::free_port();
     let json = bench
         .ask(&format!(
-            "doctor --id gw-1 --broker mqtt://127.0.0.1:{port} --election-timeout 60s -o json"
+            "doctor --id gw-1 --broker mqtt://127.0.0.1:{port} --election-timeout 60s -o json {}",
+            enough_time()
         ))
         .expect_exit(1)
         .json();
@@ -70,7 +71,12 @@ fn several_brokers_are_checked_one_after_the_other() {
         .iter()
         .map(|broker| &broker["severity"])
         .collect();
-    assert_eq!(severities, ["fault", "ok"]);
+    // A slow machine causes notes and warnings about the broker's speed.
+    let fit = sized::<&[&str]>(&["ok", "note", "warning"], &["ok"]);
+    assert!(
+        fit.iter().any(|fit| severities == ["fault", *fit]),
+        "{json}"
+    );
 }
 
 /// An interrupt leaves no false status on the broker, at whatever moment it comes.

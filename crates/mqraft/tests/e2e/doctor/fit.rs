@@ -8,14 +8,18 @@ use testkit::{
     Bench, Broker, Certificates, Nats, RabbitMq, Text, eventually, require, require_mosquitto,
 };
 
-use super::{at, doctor, examine, findings, mqtt_options, retained, retained_on, troubles};
+use super::{
+    at, doctor, enough_time, examine, findings, is_tolerated, mqtt_options, retained, retained_on,
+    troubles,
+};
 
 /// Nothing to find, nothing left behind, and each check was made.
 #[test]
 fn a_good_broker_is_fit() {
     let bench = Bench::of(Broker::builder().nodelay(true).start());
     let words = format!(
-        "doctor --id gw-1 --voters gw-1,gw-2,gw-3 --requests --mirror door/ --election-timeout 60s {}",
+        "doctor --id gw-1 --voters gw-1,gw-2,gw-3 --requests --mirror door/ --election-timeout 60s {} {}",
+        enough_time(),
         bench.insecure()
     );
     let text = bench.run_ok(&words).stdout;
@@ -68,6 +72,7 @@ fn a_good_broker_is_fit() {
 fn a_status_of_before_is_put_back() {
     let bench = Bench::start();
     let mut node = bench.lone_leader();
+    eventually!(|| retained(&bench.url(), None).len() == 2);
     node.kill();
     let offline = || {
         let kept = retained(&bench.url(), None);
@@ -121,7 +126,8 @@ fn nats_is_fit() {
     let doctor = doctor(at(&broker.url())).voters(["gw-1", "gw-2"]);
     let report = examine(doctor.timing(wait, None).timeout(wait));
     let noted = report.findings.iter();
-    let noted = noted.filter(|finding| finding.severity() > Severity::Fine);
+    let noted =
+        noted.filter(|finding| finding.severity() > Severity::Fine && !is_tolerated(finding));
     let noted: Vec<&Finding> = noted.collect();
     assert!(
         matches!(

@@ -11,13 +11,38 @@ mod service;
 mod sessions;
 mod timing;
 
+use std::time::Duration;
+
 use raft_over_mqtt::doctor::{Doctor, Finding, Report, Severity};
 use raft_over_mqtt::{KeyRing, Mqtt};
 use serde_json::Value;
-use testkit::Bench;
+use testkit::{Bench, is_full, sized};
 
+/// In a sample, the timeouts are so long that a slow machine does not make the broker unfit.
 fn doctor(mqtt: Mqtt) -> Doctor {
-    Doctor::new(mqtt, "raft", "default", "gw-1", KeyRing::insecure())
+    let doctor = Doctor::new(mqtt, "raft", "default", "gw-1", KeyRing::insecure());
+    let wait = Duration::from_secs(60);
+    match is_full() {
+        true => doctor,
+        false => doctor.timing(wait, None).timeout(wait),
+    }
+}
+
+/// The flag that lets the command finish its examination on a slow machine.
+fn enough_time() -> &'static str {
+    sized("--timeout 60s", "")
+}
+
+/// Whether a sample ignores this finding, because a slow machine can cause it.
+fn is_tolerated(finding: &Finding) -> bool {
+    let is_about_speed = matches!(
+        finding,
+        Finding::Will(Some(_))
+            | Finding::RoundTrip(_)
+            | Finding::Nagle { .. }
+            | Finding::Payload { .. }
+    );
+    !is_full() && is_about_speed && finding.severity() < Severity::Fault
 }
 
 fn examine(doctor: Doctor) -> Report {
@@ -32,7 +57,7 @@ fn at(url: &str) -> Mqtt {
 /// The findings that are worse than advice.
 fn troubles(report: &Report) -> Vec<&Finding> {
     let all = report.findings.iter();
-    all.filter(|finding| finding.severity() > Severity::Advice)
+    all.filter(|finding| finding.severity() > Severity::Advice && !is_tolerated(finding))
         .collect()
 }
 

@@ -2,14 +2,16 @@
 
 use std::time::Duration;
 
-use testkit::{Answer, Bench, Broker, PlainClient, SlowPath, Text, eventually, require_mosquitto};
+use testkit::{
+    Answer, Bench, Broker, PlainClient, SlowPath, Text, eventually, require_mosquitto, sized,
+};
 
 use super::retained;
 
 fn examine_tiebreaker(path: &SlowPath) -> Answer {
     Bench::without_broker().run(&format!(
-        "doctor --id a --tiebreaker broker --insecure --mqtt-version 3.1.1 --timeout 60s --broker {}",
-        path.url()
+        "doctor --id a --tiebreaker broker --insecure --mqtt-version 3.1.1 --timeout 60s --broker {} {}",
+        path.url(), sized("--election-timeout 60s", "")
     ))
 }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use raft_over_mqtt::Version;
 use raft_over_mqtt::doctor::{Access, Finding, Outcome, Purpose, Right, Rights, Severity};
-use testkit::{Broker, SlowPath, require_mosquitto};
+use testkit::{Broker, SlowPath, require_mosquitto, sample};
 
 use super::{at, doctor, examine, retained};
 
@@ -48,7 +48,7 @@ fn each_missing_right_is_named() {
             other => panic!("a right without a test: {other:?}"),
         }
     };
-    for missing in &rights {
+    for missing in sample(4, &rights) {
         let others = rights.iter().filter(|right| *right != missing);
         let broker = Broker::builder()
             .nodelay(true)

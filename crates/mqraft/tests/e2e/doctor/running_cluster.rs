@@ -1,9 +1,9 @@
 //! The doctor beside a running cluster.
 
 use serde_json::Value;
-use testkit::{Bench, Broker, Process, Text, eventually, require_mosquitto};
+use testkit::{Bench, Broker, Process, Text, eventually, require_mosquitto, sized};
 
-use super::{login, password_of, retained};
+use super::{enough_time, login, password_of, retained};
 
 /// Keeps a busy machine from causing lines in the log.
 const LONG_LEASE: &str = "--election-timeout 5s";
@@ -28,6 +28,7 @@ fn does_not_notice(bench: &Bench, connection: &str) {
     let nodes = bench.cluster(&flags);
     let leads = |node: &&Process| node.log().contains("is_leader is true");
     eventually!(|| nodes.iter().any(|node| leads(&node)));
+    eventually!(|| nodes.iter().all(|node| leads(&node) || follows(node)));
     bench.run_ok(&format!("put door/1 open {connection}"));
     let settled = || retained(&bench.url(), None).len() == 5;
     eventually!(settled, "three births, a leader, a key");
@@ -36,8 +37,12 @@ fn does_not_notice(bench: &Bench, connection: &str) {
     let leader = ["gw-1", "gw-2", "gw-3"]
         .into_iter()
         .find(|id| leader.is_called(id));
-    for id in ["gw-9", leader.expect("its name"), "gw-2"] {
-        let words = format!("doctor --id {id} {flags} --voters gw-1,gw-2,gw-3");
+    let ids = ["gw-9", leader.expect("its name"), "gw-2"];
+    for id in ids.into_iter().take(sized(2, 3)) {
+        let words = format!(
+            "doctor --id {id} {flags} --voters gw-1,gw-2,gw-3 {}",
+            enough_time()
+        );
         let text = bench.run(&words).stdout;
         text.assert_lacks("FAULT");
         let taken = text.contains(&format!("a process called {id} is already running"));
@@ -64,6 +69,10 @@ fn lasting(bench: &Bench) -> Vec<(String, String)> {
         .into_iter()
         .map(whose)
         .collect()
+}
+
+fn follows(node: &Process) -> bool {
+    node.log().contains("following gw-")
 }
 
 fn logs(nodes: &[Process]) -> Vec<String> {
@@ -108,6 +117,7 @@ fn a_leaders_only_session_is_left_alone() {
     // The last thing that a node logs of an election.
     let leads = |node: &&Process| node.log().contains("is_leader is true");
     eventually!(|| nodes.iter().any(|node| leads(&node)));
+    eventually!(|| nodes.iter().all(|node| leads(&node) || follows(node)));
     let ops = login(&bench, "ops");
     bench.run_ok(&format!("put door open {ops}"));
     let kept = || retained(&bench.url(), Some(("spare", &password_of("spare"))));

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use raft_over_mqtt::doctor::Finding;
-use testkit::{Answer, Bench, Broker, SlowPath, eventually};
+use testkit::{Answer, Bench, Broker, SlowPath, eventually, sized};
 
 use super::{at, doctor, examine, findings, retained};
 
@@ -12,7 +12,9 @@ use super::{at, doctor, examine, findings, retained};
 #[test]
 fn a_slow_broker_asks_for_longer_timeouts() {
     let broker = Broker::builder().nodelay(true).start();
-    let path = SlowPath::to(broker.port(), Duration::from_millis(60));
+    let delay_ms: u32 = sized(20, 60);
+    let round_trip_ms = f64::from(2 * delay_ms);
+    let path = SlowPath::to(broker.port(), Duration::from_millis(delay_ms.into()));
     let bench = Bench::of(broker);
     let ask = |timeout: &str| {
         let url = path.url();
@@ -27,18 +29,23 @@ fn a_slow_broker_asks_for_longer_timeouts() {
             .cloned();
         timeouts.expect("a word on timeouts")
     };
-    let short = ask("300ms").expect_exit(1);
+    let short = ask(&format!("{}ms", 5 * delay_ms)).expect_exit(1);
     let said = timeouts(&short);
     assert_eq!(said["severity"], "fault", "{said}");
-    assert!(said["round_trip_ms"].as_f64() >= Some(120.0), "{said}");
+    assert!(
+        said["round_trip_ms"].as_f64() >= Some(round_trip_ms),
+        "{said}"
+    );
     let advised = said["recommended_ms"].as_f64().expect("a number");
-    assert!(advised >= 1_200.0, "{said}");
+    assert!(advised >= 10.0 * round_trip_ms, "{said}");
     let remedy = said["remedy"].as_str().expect("a remedy");
     assert!(
         remedy.contains(&format!("--election-timeout {advised}ms")),
         "{said}"
     );
-    let enough = ask(&format!("{advised}ms")).expect_exit(0);
+    // In a sample, the machine may be much busier during the second examination.
+    let margin_ms = sized(10_000.0, 0.0);
+    let enough = ask(&format!("{}ms", advised + margin_ms)).expect_exit(0);
     // Comfortable, unless the machine was slower this time.
     assert_ne!(timeouts(&enough)["severity"], "fault");
 }

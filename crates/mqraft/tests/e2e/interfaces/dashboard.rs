@@ -8,6 +8,8 @@ use std::time::Duration;
 use testkit::http::{ask, get, port_of, ui_address};
 use testkit::{Bench, Browser, PATIENCE, Text, VOTERS};
 
+use super::steady;
+
 /// How soon the page shows what has happened.
 const SOON: Duration = Duration::from_secs(1);
 
@@ -18,20 +20,18 @@ fn a_takeover_is_seen_within_a_second() {
         return;
     };
     // Other tests may keep the machine busy at one moment, not at three.
+    let limit = testkit::time_limit(SOON);
     let mut took = Vec::new();
-    while took.len() < 3 && took.last().is_none_or(|last| *last >= SOON) {
+    while took.len() < 3 && took.last().is_none_or(|last| *last >= limit) {
         took.push(see_takeover(&browser));
     }
-    assert!(
-        took.last() < Some(&testkit::time_limit(SOON)),
-        "it took {took:?}"
-    );
+    assert!(took.last() < Some(&limit), "it took {took:?}");
 }
 
 /// The leader is killed, and the page shows which node took over, and why. Returns how long that took.
 fn see_takeover(browser: &Browser) -> Duration {
     let bench = Bench::start();
-    let flags = format!("{} --http 127.0.0.1:0", bench.insecure());
+    let flags = format!("{} --http 127.0.0.1:0 {}", bench.insecure(), steady());
     let mut nodes = bench.cluster(&flags);
     let leader = bench.await_leader();
     let at = nodes.iter().position(|node| node.is_called(&leader));

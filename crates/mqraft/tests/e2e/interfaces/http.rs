@@ -9,7 +9,9 @@ use std::time::Instant;
 
 use testkit::http::{ask, get, port_of, send};
 use testkit::page::{blocks, comparable};
-use testkit::{Bench, PATIENCE, Process, eventually, program_or_skip, require};
+use testkit::{Bench, PATIENCE, Process, eventually, is_full, program_or_skip, require, sized};
+
+use super::steady;
 
 const DOC: &str = include_str!("../../../../../docs/mqtt-api.md");
 
@@ -290,11 +292,13 @@ fn a_scrape_takes_little() {
             .sum::<u32>()
     };
     let before = used();
-    for _ in 0..100 {
+    for _ in 0..sized(5, 100) {
         assert_eq!(get(port, "/metrics").status, 200);
     }
     let used = used() - before;
-    assert!(used < 100, "100 scrapes took {used} hundredths of a second");
+    if is_full() {
+        assert!(used < 100, "100 scrapes took {used} hundredths of a second");
+    }
 }
 
 /// As many requests as one process can send: most are refused, and the cluster keeps its leader.
@@ -302,14 +306,15 @@ fn a_scrape_takes_little() {
 fn a_flood_does_not_reach_the_cluster() {
     let _turn = testkit::Turn::timed_and_heavy();
     let bench = Bench::start();
-    let (node, port) = lone(&bench, "open", "");
+    let (node, port) = lone(&bench, "open", steady());
     let (refused, served) = (AtomicUsize::new(0), AtomicUsize::new(0));
     let begun = Instant::now();
-    let until = begun + testkit::sized(PATIENCE / 6, PATIENCE);
+    let until = begun + sized(PATIENCE / 6, PATIENCE);
+    let (senders, enough) = sized((2, 1), (8, 500));
     std::thread::scope(|flood| {
-        for _ in 0..8 {
+        for _ in 0..senders {
             flood.spawn(|| {
-                while refused.load(Ordering::Relaxed) < 500 && Instant::now() < until {
+                while refused.load(Ordering::Relaxed) < enough && Instant::now() < until {
                     let reply = send(port, "GET", "/api/list?prefix=", "", "");
                     let status = reply.map_or(0, |reply| reply.status);
                     refused.fetch_add(usize::from(status == 429), Ordering::Relaxed);
@@ -321,10 +326,7 @@ fn a_flood_does_not_reach_the_cluster() {
     let allowed = 200 + 100 * (begun.elapsed().as_secs() as usize + 1);
     assert!(served.into_inner() <= allowed, "the flood is let in");
     // A busy machine cannot send enough requests to reach the limit.
-    assert!(
-        refused.into_inner() >= testkit::sized(0, 500),
-        "too few refusals"
-    );
+    assert!(refused.into_inner() >= sized(0, 500), "too few refusals");
     assert_eq!(get(port, "/healthz").status, 200);
     node.assert_not_logged("is_leader is false");
     let answers = || get(port, "/api/leader").status == 200;
@@ -335,7 +337,7 @@ fn a_flood_does_not_reach_the_cluster() {
 #[test]
 fn the_page_of_a_client_may_do_what_an_operator_may() {
     let bench = Bench::start();
-    let nodes = bench.cluster(&bench.insecure());
+    let nodes = bench.cluster(&format!("{} {}", bench.insecure(), steady()));
     let leader = bench.await_leader();
     let ui = bench.launch("ui --http 127.0.0.1:0");
     ui.expect_soon(|| ui.stdout().contains('#'));

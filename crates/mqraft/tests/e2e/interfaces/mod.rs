@@ -8,3 +8,8 @@ mod http_services;
 mod integrations;
 mod mqtt_api;
 mod one_verdict;
+
+/// The flag with which a cluster keeps its leader on a slow machine.
+fn steady() -> &'static str {
+    testkit::sized("--election-timeout 3s", "")
+}

@@ -8,8 +8,10 @@ use serde_json::Value;
 use testkit::page::{Block, blocks, comparable};
 use testkit::{
     Bench, Broker, Message, PATIENCE, PlainClient, Process, Text, VOTERS, eventually,
-    mosquitto_clients_or_skip, require, require_mosquitto, wait_for,
+    mosquitto_clients_or_skip, require, require_mosquitto, sized, wait_for,
 };
+
+use super::steady;
 
 const DOC: &str = include_str!("../../../../../docs/mqtt-api.md");
 
@@ -24,7 +26,7 @@ const FLAGS: &str = "--requests --request-write door/ --mirror door/";
 fn cluster(bench: &Bench, flags: &str) -> Vec<Process> {
     let node = |(number, id): (usize, &str)| {
         let metric = 10 * (number + 1);
-        let flags = format!("--cluster plant-a --metric {metric} {flags}");
+        let flags = format!("--cluster plant-a --metric {metric} {flags} {}", steady());
         bench.process(&bench.node(id, &flags))
     };
     VOTERS.split(',').enumerate().map(node).collect()
@@ -282,7 +284,7 @@ fn a_flood_is_refused_and_the_cluster_goes_on() {
     let (mut listener, mut loud) = (client(&bench), client(&bench));
     listener.subscribe("raft/plant-a/req/loud/answer");
     let flood = std::thread::spawn(move || {
-        for _ in 0..testkit::sized(2_000, 20_000) {
+        for _ in 0..sized(400, 20_000) {
             loud.publish("raft/plant-a/req/loud", r#"{"op":"list","prefix":""}"#);
         }
         // Waits until the broker has read them all.
@@ -300,7 +302,8 @@ fn a_flood_is_refused_and_the_cluster_goes_on() {
     );
     // Ten a second of each kind, and what may come at once, for as long as this may take.
     let heard = listener.messages().len();
-    assert!((1..=700).contains(&heard), "{heard} answers to the flood");
+    let most = sized(399, 700);
+    assert!((1..=most).contains(&heard), "{heard} answers to the flood");
 }
 
 /// The page's ACL, on a broker that enforces it: each may do what the page says, and no more.

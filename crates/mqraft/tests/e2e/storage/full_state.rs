@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use raft_over_mqtt::{Action, Client, Error, Kv, Mqtt, Transaction};
-use testkit::Bench;
+use testkit::{Bench, sized};
 
 /// How long a write may take that comes behind a snapshot of everything.
 const SLOW: Duration = Duration::from_secs(60);
@@ -49,10 +49,11 @@ fn a_full_state_stops_no_coordination() {
     });
     assert!(node.await_log("80 % full") && node.await_log("95 % full"));
 
-    let run = |line: &str| bench.ask(line);
+    // A slow machine may still be writing a snapshot.
+    let run = |line: &str| bench.ask(&format!("{line} {}", sized("--timeout 60s", "")));
     let value = bench.path("value");
     std::fs::write(&value, vec![b'y'; 65_000]).expect("a file");
-    for n in 0..10 {
+    for n in 0..sized(2, 10) {
         let put = run(&format!("put more/{n} --file {}", value.display())).expect_exit(1);
         put.assert_stderr_has("state is full");
     }

@@ -2,12 +2,15 @@
 
 use std::time::{Duration, Instant};
 
-use testkit::{Bench, Process, runtime};
+use testkit::{Bench, Process, runtime, sized};
 
 const VALUE: usize = 32 << 10;
 
 /// How many values make a state that takes 2 s to write.
 const VALUES: usize = 320;
+
+/// Enough values for one snapshot, which is due after 4 MiB.
+const SAMPLE_VALUES: usize = 160;
 
 const MEGABYTES_A_SECOND: u32 = 5;
 
@@ -47,7 +50,7 @@ async fn fill(bench: &Bench) -> Duration {
         .await
         .expect("done");
     let mut longest = Duration::ZERO;
-    for number in 0..VALUES {
+    for number in 0..sized(SAMPLE_VALUES, VALUES) {
         let begun = Instant::now();
         let put = remote.put(format!("key-{number}"), vec![b'x'; VALUE]);
         put.await.expect("done");

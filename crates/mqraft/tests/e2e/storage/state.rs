@@ -3,14 +3,21 @@
 use std::time::Instant;
 
 use serde_json::Value;
-use testkit::{Answer, Bench, eventually};
+use testkit::{Answer, Bench, Process, eventually, is_full};
+
+/// Three voters at full size, and one in a sample.
+fn cluster(bench: &Bench) -> Vec<Process> {
+    match is_full() {
+        true => bench.cluster(&bench.insecure()),
+        false => vec![bench.lone_leader()],
+    }
+}
 
 /// What one writes, the other reads: ranges, counters, transactions, and their exit codes.
 #[test]
 fn ranges_counters_and_transactions() {
     let bench = Bench::start();
-    let flags = bench.insecure();
-    let _nodes = bench.cluster(&flags);
+    let _nodes = cluster(&bench);
     let run = |line: &str| bench.ask(line);
     run("list door/").expect_exit(1);
     for (key, value) in [("door/1", "open"), ("door/2", "shut"), ("other", "x")] {
@@ -55,8 +62,7 @@ fn ranges_counters_and_transactions() {
 #[test]
 fn leases_from_the_command_line() {
     let bench = Bench::start();
-    let flags = bench.insecure();
-    let _nodes = bench.cluster(&flags);
+    let _nodes = cluster(&bench);
     let run = |line: &str| bench.ask(line);
     let grant = |ttl: &str| {
         run(&format!("lease grant {ttl}"))
@@ -88,7 +94,7 @@ fn leases_from_the_command_line() {
 fn a_watch_tells_each_change_once() {
     let bench = Bench::start();
     let flags = bench.insecure();
-    let _nodes = bench.cluster(&flags);
+    let _nodes = cluster(&bench);
     let run = |line: &str| bench.ask(line);
     // Nodes that come and go make revisions as well.
     let revision = |line: &str| {
@@ -151,8 +157,7 @@ fn is_leader_answers_by_exit_code() {
 #[test]
 fn recipes_from_the_command_line() {
     let bench = Bench::start();
-    let flags = bench.insecure();
-    let _nodes = bench.cluster(&flags);
+    let _nodes = cluster(&bench);
     let mut first = bench.launch("barrier start 2");
     let second = bench.ask_ok("barrier start 2");
     assert!(

@@ -1,7 +1,8 @@
 //! Runs one table of requests against the command line, MQTT, HTTP, Node.js and Python.
 //!
 //! These interfaces, called *faces*, share one cluster. Each pass gives each row to a different
-//! one, so every interface answers every request, on a state that the others have written.
+//! one, so every interface answers every request, on a state that the others have written. A
+//! sample runs only the first pass.
 
 mod command_line;
 mod openapi;
@@ -11,7 +12,7 @@ mod requests;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use testkit::{Bench, PlainClient, Process, http};
+use testkit::{Bench, PlainClient, Process, http, sample};
 
 /// An `error` of JSON, with its HTTP status, its exit code and its code in the packages.
 const ERRORS: [(&str, u16, i32, &str); 3] = [
@@ -129,7 +130,7 @@ fn every_face_answers_the_table_alike() {
         ("Node.js", node_js),
         ("Python", python),
     ];
-    for pass in 0..faces.len() {
+    for pass in sample(1, 0..faces.len()) {
         for (row, (request, expected)) in table(&format!("pass-{pass}")).iter().enumerate() {
             // A claim is released by the face that took it.
             let turn = request["owner"]

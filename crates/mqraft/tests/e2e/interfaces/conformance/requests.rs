@@ -1,7 +1,7 @@
 //! Locks and transactions as JSON requests: rights, expiry and copies, alike over MQTT and HTTP.
 
 use serde_json::{Value, json};
-use testkit::{Bench, PATIENCE, wait_for};
+use testkit::{Bench, PATIENCE, sized, wait_for};
 
 use super::{OPERATOR, has, node, over_http, over_mqtt, service};
 
@@ -76,7 +76,8 @@ fn a_lock_passes_on_when_its_owner_stops_asking_and_leaves_no_lease() {
             has(&second, &json!({ "held": false, "ahead": 1 })),
             "{second}"
         );
-        assert_eq!(ask(lock("a", 1)), first, "a renewal keeps the token");
+        let renewed = ask(lock("a", sized(3, 1)));
+        assert_eq!(renewed, first, "a renewal keeps the token");
         assert!(wait_for(PATIENCE, || ask(lock("b", 600))["held"] == true));
         assert!(second["token"].as_u64() > first["token"].as_u64());
         let unlock = json!({ "op": "unlock", "name": "pass", "owner": "b" });
