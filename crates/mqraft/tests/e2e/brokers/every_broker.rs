@@ -67,7 +67,7 @@ fn a_day_of_a_cluster(broker: &str, address: String) {
     let away = ids.clone().position(|id| id != leader).expect("a follower");
     nodes[away].kill();
     write(&bench);
-    clock.lap("200 writes");
+    clock.lap("the writes");
     nodes[away] = start(&bench, ids.clone().nth(away).expect("its name"));
     eventually!(|| all_agree(&bench), "{}", said(&nodes));
     clock.lap("a follower was away");
@@ -79,18 +79,25 @@ fn a_day_of_a_cluster(broker: &str, address: String) {
     bench.run_ok(&put);
     clock.lap("the leader was killed, and a write");
     read(&bench);
-    clock.lap("200 reads");
+    clock.lap("the reads");
 
-    let put = ask(&bench, r#"{"op":"put","key":"door/1","value":"open"}"#);
+    // Two clients, so that a late answer to a repeated put is not taken for the answer to the get.
+    let put = ask(
+        &bench,
+        "switch",
+        r#"{"op":"put","key":"door/1","value":"open"}"#,
+    );
     assert_eq!(put["applied"], true, "{put}");
-    let get = ask(&bench, r#"{"op":"get","key":"door/1"}"#);
+    let get = ask(&bench, "panel", r#"{"op":"get","key":"door/1"}"#);
     assert_eq!(get["value"], "open", "{get}");
     clock.lap("requests");
     let mirrored = listen(&bench, "kv/door/1").receive(PATIENCE);
     assert_eq!(mirrored.expect("a message").payload, "open");
     clock.lap("the mirror");
 
-    bench.ask_ok(&format!("doctor --id gw-4 --voters {VOTERS}"));
+    // The doctor also judges the round trip, which is long on a busy machine.
+    let limits = testkit::sized("--election-timeout 60s --timeout 60s", "");
+    bench.ask_ok(&format!("doctor --id gw-4 --voters {VOTERS} {limits}"));
     clock.lap("the doctor");
 
     // Neither of the doctor, nor of a broker that could not reach the leader that was killed.
@@ -144,9 +151,10 @@ fn all_agree(bench: &Bench) -> bool {
 
 /// The values that one client writes: most are small, every seventh has several KiB, one 60 KiB.
 fn values(client: usize) -> impl Iterator<Item = (String, Vec<u8>)> {
-    (0..WRITES_OF_EACH).map(move |n| {
-        let length = match (client, n) {
-            (0, 25) => 60 << 10,
+    let count = testkit::sized(10, WRITES_OF_EACH);
+    (0..count).map(move |n| {
+        let length = match client {
+            0 if n == count / 2 => 60 << 10,
             _ if n % 7 == 0 => 6_000 + n,
             _ => n,
         };
@@ -193,12 +201,12 @@ fn read(bench: &Bench) {
 
 /// A request by a client of MQTT 3.1.1, and the answer. Repeated until the answer comes, as the page for such
 /// clients says.
-fn ask(bench: &Bench, request: &str) -> Value {
-    let mut panel = listen(bench, "req/panel/answer");
+fn ask(bench: &Bench, name: &str, request: &str) -> Value {
+    let mut client = listen(bench, &format!("req/{name}/answer"));
     let mut answer = None;
     let answered = || {
-        panel.publish("raft/default/req/panel", request);
-        answer = panel.receive(Duration::from_secs(1));
+        client.publish(&format!("raft/default/req/{name}"), request);
+        answer = client.receive(Duration::from_secs(1));
         answer.is_some()
     };
     eventually!(answered, "no answer to {request}");

@@ -41,7 +41,7 @@ fn the_proxy_of_the_flag_or_the_environment_is_used_where_it_applies() {
     put(HOST, port, "", &excepted[..1]).expect_exit(0);
     assert_eq!(refusing.requests().len(), 1);
 
-    let soon = "--timeout 2s";
+    let soon = testkit::sized("--timeout 4s", "--timeout 2s");
     put(HOST, closed, soon, &excepted[..1]).expect_failure(3, "403 Forbidden");
     put(HOST, closed, soon, &excepted).expect_failure(3, "NO_PROXY covers the broker");
     put(HOST, port, &format!("--proxy {bad}"), &[]).expect_failure(3, "through the proxy");

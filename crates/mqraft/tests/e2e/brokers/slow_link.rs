@@ -60,7 +60,9 @@ fn status_waits_for_a_voter_that_is_much_farther_away_than_the_others() {
         bench.process(&bench.node("gw-3", &far)),
     ];
     let status = || bench.ask("status").stdout;
-    let shows_all = || status().contains("gw-1 is leader, 3 of 3 voters online");
+    // On a busy machine, the best metric may lose the election.
+    let leader = testkit::sized("", "gw-1");
+    let shows_all = || status().contains(&format!("{leader} is leader, 3 of 3 voters online"));
     assert!(wait_for(2 * PATIENCE, shows_all), "{}", status());
 }
 

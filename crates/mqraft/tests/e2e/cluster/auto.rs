@@ -34,12 +34,13 @@ fn await_members(bench: &Bench, expected: (usize, usize), nodes: &[Process]) {
 /// Whatever the order of the names, they are one cluster, and it survives the loss of a minority.
 #[test]
 fn nodes_become_one_cluster_that_survives_a_minority() {
-    for (names, voters) in [
+    let cases = [
         (&["a"][..], 1),
         (&["b", "a"], 1),
         (&["b", "c", "a"], 3),
         (&["c", "e", "a", "d", "b"], 5),
-    ] {
+    ];
+    for (names, voters) in cases.into_iter().take(testkit::sized(3, cases.len())) {
         let bench = Bench::start();
         let mut nodes: Vec<Process> = names.iter().map(|id| start(&bench, id)).collect();
         await_members(&bench, (names.len(), voters), &nodes);
@@ -114,6 +115,8 @@ fn a_voter_without_its_disk_founds_nothing_beside_the_keys() {
     nodes.push(start(&bench, "b"));
     nodes[1].expect_log("learners: b");
     bench.ask_ok("put door open");
+    // The only voter acknowledges a write without waiting for the learner.
+    nodes[1].expect_soon(|| bench.ask("get --stale --from b door").stdout == "open");
     nodes.remove(0).kill();
     std::fs::remove_dir_all(bench.path("a")).expect("its disk");
     let again = start(&bench, "a");

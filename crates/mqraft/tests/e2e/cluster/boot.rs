@@ -207,7 +207,7 @@ fn a_renewed_certificate_is_used_without_a_restart() {
 fn a_certificate_that_is_not_yet_valid_is_waited_for() {
     let bench = Bench::without_broker();
     let certificates = Certificates::generate(bench.path(""));
-    let server = certificates.server_valid_after(Duration::from_secs(5));
+    let server = certificates.server_valid_after(Duration::from_secs(testkit::sized(8, 5)));
     let broker = Broker::builder()
         .tls_with(&certificates, server, false)
         .start();

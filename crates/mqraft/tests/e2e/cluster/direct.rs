@@ -64,9 +64,12 @@ fn a_pair_outlasts_its_broker_a_new_key_and_a_power_cut() {
     let key = bench.keygen("key");
     let connection = format!("--broker {} --cluster-key-file {key}", bench.url());
     let section = format!("[service.work]\ncommand = ['sh', '-c', '{PROGRAM}']\n");
+    let failover = testkit::sized("8s", "5s");
     bench.write(
         "pair.toml",
-        format!("direct = '127.0.0.1:0'\ntiebreaker = 'broker'\nfailover = '5s'\n{section}"),
+        format!(
+            "direct = '127.0.0.1:0'\ntiebreaker = 'broker'\nfailover = '{failover}'\n{section}"
+        ),
     );
     let start = |bench: &Bench, id| {
         bench.process(&format!(
@@ -231,10 +234,8 @@ fn one_address_is_enough_for_a_cluster_without_a_broker() {
         &connection,
         &["direct paths: a to b, a to w, b to w", "\nok: "],
     );
-    assert_eq!(
-        status(&bench, &connection)["nodes"][1]["direct_paths"],
-        json!(["a", "w"])
-    );
+    let paths_of_b = || status(&bench, &connection)["nodes"][1]["direct_paths"].clone();
+    eventually!(|| paths_of_b() == json!(["a", "w"]), "{}", paths_of_b());
     assert_writes(&bench, &connection, "open");
 
     let other = bench.keygen("other");

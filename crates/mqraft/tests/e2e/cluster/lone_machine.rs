@@ -68,7 +68,9 @@ fn pair(bench: &Bench, flags: &str) -> [Process; 2] {
 fn a_lone_machine_outlasts_the_broker_and_its_own_crash() {
     let _turn = testkit::Turn::timed();
     let mut bench = Bench::start();
-    let flags = format!("{PAIR} --take-over-after 10m");
+    // The claim has to outlast a busy machine's pauses, but not the 6 s without a broker.
+    let failover = testkit::sized("6s", "3s");
+    let flags = format!("--auto --tiebreaker broker --failover {failover} --take-over-after 10m");
     let [mut lone, mut peer] = pair(&bench, &flags);
     stop(&mut peer);
     await_work(&bench, Duration::from_secs(1), || lone.log());
@@ -133,18 +135,24 @@ fn a_standby_on_another_broker_starts_nothing() {
     let flags = format!("{PAIR} --take-over-after 6s");
     let [active, mut standby] = pair(&bench, &flags);
     stop(&mut standby);
+    // On a busy machine, the service may have moved while the pair was whole.
+    let earlier = testkit::sized(bench.lives().len(), 0);
     let standby = start(&bench, "gw-2", &other.url(), &flags);
     standby.expect_log("gw-2 has not met gw-1 through this broker");
     await_work(&bench, Duration::from_secs(8), || active.log());
     standby.assert_not_logged("taking over");
-    assert!(bench.lives().iter().all(|life| life.machine == "gw-1"));
+    assert!(
+        bench.lives()[earlier..]
+            .iter()
+            .all(|life| life.machine == "gw-1")
+    );
 }
 
 /// The procedure of docs/brokers.md, for two machines and for three.
 #[test]
 fn the_broker_is_replaced_one_machine_after_the_other() {
     let _turn = testkit::Turn::timed();
-    for count in [2, 3] {
+    for count in testkit::sample(1, [2, 3]) {
         let (mut bench, new) = (Bench::start(), Broker::start());
         let flags = format!("{PAIR} --take-over-after 60s --direct 127.0.0.1:0");
         let mut machines = Vec::from(pair(&bench, &flags));

@@ -99,7 +99,10 @@ fn a_wiped_voter_is_replaced_by_its_successor() {
 #[test]
 fn the_lead_is_handed_over() {
     let bench = Bench::start();
-    let mut nodes = bench.cluster_with_leader();
+    // A pause of a busy machine must not cause an election.
+    let timing = testkit::sized("--election-timeout 5s", "");
+    let mut nodes = bench.cluster(&format!("{timing} {}", bench.insecure()));
+    bench.await_leader();
     let writer = Writer::start(&bench);
     for to in ["gw-1", "gw-2", "gw-3"] {
         let answer = bench.ask_ok(&format!("transfer {to}"));
@@ -159,6 +162,7 @@ fn the_autopilot_keeps_three_voters() {
         .map(|id| bench.process(&bench.node(id, &flags)))
         .into();
     bench.await_leader();
+    nodes[2].expect_log("joined cluster");
     nodes.push(observer(&bench, "spare"));
     take_node(&mut nodes, "gw-3").kill();
     let replaced = || members(&bench) == ["gw-1", "gw-2", "spare"];

@@ -120,8 +120,8 @@ fn an_old_image_of_the_founder_joins_the_intact_machines_anew() {
 fn a_pair_without_keys_runs_again_after_its_voter_got_a_new_disk() {
     let bench = Bench::start();
     let mut a = boot(&bench, "a");
+    await_program(&bench, Duration::ZERO, &[&a]);
     let b = bench.machine("b", &format!("--join {}", bench.insecure()));
-    await_program(&bench, Duration::ZERO, &[&a, &b]);
     // Only a disk that has the token can keep the next one above it.
     b.expect_log("is held by \"a\"");
     b.expect_soon(|| {

@@ -53,7 +53,10 @@ fn a_snapshot_saved_under_load_restores_what_was_acknowledged() {
         (&stale["complete"], &stale["node"]),
         (&Value::from(false), &"gw-2".into())
     );
-    eventually!(|| writer.acknowledged() > 130, "enough for several chunks");
+    // Enough for several chunks.
+    while writer.acknowledged() <= 130 {
+        writer.await_writes(10);
+    }
     let (before, saved) = save("last", "");
     assert_eq!(saved["voters"], serde_json::json!(["gw-1", "gw-2", "gw-3"]));
     assert!(
@@ -137,7 +140,8 @@ fn a_damaged_snapshot_is_refused_with_a_reason() {
         }
         assert!(!dir.exists());
     }
-    let absent = format!("snapshot save x --from gw-7 --timeout 1s {flags}");
+    let timeout = testkit::sized("3s", "1s");
+    let absent = format!("snapshot save x --from gw-7 --timeout {timeout} {flags}");
     bench.run(&absent).expect_failure(4, "gw-7");
     assert!(!bench.path("x").exists());
 }
@@ -155,10 +159,8 @@ fn one_directory_of_three_makes_a_cluster_of_what_it_holds() {
     writer.await_writes(100);
     let both = writer.stop();
     // Everything acknowledged so far is on the third node too.
-    let held = || {
-        let index = |node: &str, what: &str| status_of(&bench, node)[what].as_u64();
-        index("gw-3", "last_index") >= index("gw-1", "commit_index")
-    };
+    let newest = format!("get --stale --from gw-3 key-{}", both - 1);
+    let held = || bench.ask(&newest).code == Some(0);
     eventually!(held);
     nodes[2].kill();
     writer = Writer::from(&bench, both);
@@ -286,10 +288,12 @@ fn a_key_is_rotated_under_load_without_an_outage() {
     let ids = ["gw-1", "gw-2", "gw-3"];
     let file_of = |id: &str| bench.path(&format!("{id}.key"));
     let flags = format!("--broker {} --key-file {shown}", bench.url());
+    // A pause of a busy machine must not cause an election.
+    let timing = testkit::sized("--election-timeout 5s", "");
     let nodes = ids.map(|id| {
         fs::copy(&key, file_of(id)).unwrap();
         let file = file_of(id).display().to_string();
-        let flags = format!("--broker {} --key-file {file}", bench.url());
+        let flags = format!("--broker {} --key-file {file} {timing}", bench.url());
         (id, bench.process(&bench.node(id, &flags)))
     });
     let status = || bench.run(&format!("status -o json {flags}")).json();
@@ -358,7 +362,7 @@ fn a_key_is_rotated_under_load_without_an_outage() {
             file.display()
         )
     };
-    let refused = format!("{} --timeout 1s", get(&old));
+    let refused = format!("{} --timeout {}", get(&old), testkit::sized("3s", "1s"));
     bench.run(&refused).expect_exit(4);
     nodes[0].1.expect_log("sealed under another key");
     bench.run_ok(&get(&key));

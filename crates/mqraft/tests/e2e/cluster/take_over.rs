@@ -11,8 +11,10 @@ use testkit::{Bench, PlainClient, Process, eventually};
 /// A machine whose service appends its name to a file in its directory, and to one that all share.
 fn machine(bench: &Bench, id: &str) -> Process {
     fs::create_dir_all(bench.path(&format!("{id}-files"))).expect("a directory");
+    // The tests count the starts, so a pause of a busy machine must not end a claim.
+    let (failover, take_over) = testkit::sized(("6s", "12s"), ("3s", "6s"));
     let line = format!(
-        "run --id {id} --data-dir {id} --auto --tiebreaker broker --failover 3s --take-over-after 6s --sync-dir {id}-files {}",
+        "run --id {id} --data-dir {id} --auto --tiebreaker broker --failover {failover} --take-over-after {take_over} --sync-dir {id}-files {}",
         bench.insecure()
     );
     let program = format!("echo {id} >> {id}-files/starts; echo {id} >> starts; exec sleep 600");

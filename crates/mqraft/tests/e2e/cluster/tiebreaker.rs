@@ -152,12 +152,16 @@ fn the_log_has_the_reason_of_a_fence_command_that_fails() {
 #[test]
 fn the_doctor_tests_the_flags_and_leaves_those_of_running_nodes() {
     let bench = Bench::start();
-    let doctor = "doctor --id a --tiebreaker broker";
+    // The doctor also judges the round trip, which is long on a busy machine.
+    let limits = testkit::sized("--election-timeout 60s --timeout 60s", "");
+    let doctor = &format!("doctor --id a --tiebreaker broker {limits}");
     let report = bench.ask_ok(doctor);
     report.assert_stdout_has("is one process");
     report.assert_stdout_has("each subscription gets the flag on raft/default/pair/a");
     report.assert_stdout_has("the broker runs on this machine");
-    let nodes = ["a", "b"].map(|id| node(&bench, id, "--tiebreaker broker"));
+    // Nodes warn of a pause that exceeds their election timeout.
+    let flags = testkit::sized("--tiebreaker broker --failover 10s", "--tiebreaker broker");
+    let nodes = ["a", "b"].map(|id| node(&bench, id, flags));
     await_ready(&bench);
     let logged = nodes[0].log();
     let report = bench.ask_ok(doctor);

@@ -34,7 +34,8 @@ impl Machines {
         });
         let bench = Bench::of(broker.start());
         bench.keygen("cluster.key");
-        let text = "echo $MQRAFT_NODE $$ >> notes; while true; do sleep 0.05; done";
+        let pace = testkit::sized("1", "0.05");
+        let text = format!("echo $MQRAFT_NODE $$ >> notes; while true; do sleep {pace}; done");
         bench.write("program", text);
         Ok(Machines {
             bench,
@@ -103,7 +104,7 @@ impl Machines {
     /// Waits for the start of this number.
     #[track_caller]
     fn run_of(&self, number: usize, sites: &[Process]) -> (String, Pid) {
-        let came = wait_for(MOVED, || self.notes().len() > number);
+        let came = wait_for(testkit::time_limit(MOVED), || self.notes().len() > number);
         assert!(came, "{:?}\n{}", self.notes(), logs(sites));
         self.notes()[number].clone()
     }

@@ -19,7 +19,10 @@ fn start(bench: &Bench, id: &str) -> Process {
 
 /// The three, formed: a, b and w.
 fn site(bench: &Bench) -> Vec<Process> {
-    let nodes = SITE.split(',').map(|id| start(bench, id)).collect();
+    let nodes: Vec<Process> = SITE.split(',').map(|id| start(bench, id)).collect();
+    for node in &nodes {
+        node.expect_log("joined cluster");
+    }
     bench.await_leader();
     nodes
 }
@@ -74,7 +77,7 @@ fn nothing_acknowledged_is_lost() {
 /// Any one of the three is killed under load: no write fails, and a data node leads for certain.
 #[test]
 fn any_one_may_go() {
-    for gone in 0..3 {
+    for gone in testkit::sample(2, 0..3_usize) {
         let bench = Bench::start();
         let mut nodes = site(&bench);
         let writer = Writer::start(&bench);
@@ -100,7 +103,7 @@ fn the_witness_alone_answers_no_read() {
     nodes[0].kill();
     nodes[1].kill();
     for read in ["get k", "get k --stale"] {
-        let answer = bench.ask(&format!("{read} --timeout 5s"));
+        let answer = bench.ask(&format!("{read} --timeout {}", testkit::sized("3s", "5s")));
         assert_ne!(answer.code, Some(0), "{answer:?}");
         assert!(!answer.stdout.contains('v'), "{answer:?}");
     }

@@ -134,7 +134,7 @@ impl Founding {
     fn draw(seed: u64, sides: usize) -> Founding {
         let mut rng = Rng::with_seed(seed);
         let brokers: Vec<Broker> = (0..sides).map(|_| Broker::start()).collect();
-        let count = sides + rng.usize(..8 - sides);
+        let count = testkit::sized(3, sides + rng.usize(..8 - sides));
         let mut names: Vec<char> = "abcdefghijklmnop".chars().collect();
         let mut time = |from: Duration, below: u64| from + Duration::from_millis(rng.u64(..below));
         let mut sites = Vec::new();
@@ -294,7 +294,8 @@ fn clusters_that_meet_become_one() {
         let _bridge = bridge.start();
         let met_at = time_of_day() + MEETING.as_micros() as u64;
         founding.expect("one cluster", Founding::is_one_cluster);
-        founding.assert_exclusive(met_at);
+        // A sample does not bound the time that the clusters need to hear each other.
+        founding.assert_exclusive(testkit::sized(time_of_day(), met_at));
         if written.is_some() {
             let get = format!(
                 "get {KEY} --insecure --broker {}",

@@ -61,8 +61,12 @@ impl Site {
         let log = old.log();
         let handed_over = log.contains("transferring leadership");
         self.nodes[number] = start(&self.bench, &self.claims, id, flags);
-        let follows = || self.nodes[number].log().contains("following gw-");
-        self.nodes[number].expect_soon(follows);
+        // If the others have no leader yet, the restarted node may win the election.
+        let is_back = || {
+            let log = self.nodes[number].log();
+            log.contains("following gw-") || log.contains("became leader")
+        };
+        self.nodes[number].expect_soon(is_back);
         let before = self.writer().acknowledged();
         let goes_on = || self.writer().acknowledged() > before + testkit::sized(5, 100);
         eventually!(goes_on, "no more writes after {id}");
@@ -141,10 +145,11 @@ impl Claims {
     fn follow(self, mut file: BufReader<File>) {
         let mut line = String::new();
         let mut claims = false;
+        let interval = testkit::sized(Duration::from_millis(50), Duration::from_micros(500));
         while !self.1.load(Ordering::Relaxed) {
             if file.read_line(&mut line).expect("text") == 0 {
                 // The file grows without a notice.
-                std::thread::sleep(Duration::from_micros(500));
+                std::thread::sleep(interval);
                 continue;
             }
             if !line.ends_with('\n') {
@@ -198,11 +203,13 @@ impl Drop for Site {
 #[test]
 fn a_rolling_restart_costs_a_hand_over() {
     let _turn = testkit::Turn::timed_and_heavy();
-    let mut site = Site::start("");
+    // A pause of a busy machine must not cause an election.
+    let timing = testkit::sized("--election-timeout 5s", "");
+    let mut site = Site::start(timing);
     let mut hand_overs = 0;
     for _ in 0..rounds() {
         for number in 0..NODES.len() {
-            let step = site.restart(number, "");
+            let step = site.restart(number, timing);
             step.print("restart");
             assert_eq!(step.led, step.handed_over, "a leader hands over");
             assert!(
@@ -223,11 +230,12 @@ fn a_rolling_restart_costs_a_hand_over() {
 fn a_rolling_upgrade_costs_a_change_of_the_leader() {
     let _turn = testkit::Turn::timed_and_heavy();
     let old = "--frame-version 1";
+    let timeout = testkit::sized("2s", "300ms");
     for _ in 0..rounds() {
         let mut site = Site::start(old);
         let flags = site.bench.insecure();
         for number in 0..NODES.len() {
-            let demote = format!("member demote gw-3 --timeout 300ms {flags}");
+            let demote = format!("member demote gw-3 --timeout {timeout} {flags}");
             let is_refused = || {
                 let answer = site.bench.run(&demote);
                 assert_ne!(answer.code, Some(0), "{answer:?}");

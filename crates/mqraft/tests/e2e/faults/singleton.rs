@@ -30,8 +30,8 @@ use testkit::{Bench, Broker, PATIENCE, Process, eventually, wait_for};
 /// Where a writer finds the gate; without it the writer is no test at all.
 const GATE: &str = "SINGLETON_GATE";
 
-/// How often a writer writes.
-const WRITE_INTERVAL: Duration = Duration::from_millis(3);
+/// The variable with the milliseconds between two writes. A writer does not inherit `MQRAFT_TEST_SIZE`.
+const WRITE_INTERVAL: &str = "SINGLETON_WRITE_INTERVAL";
 
 /// For how many microseconds a writer writes before it counts as the one that runs.
 const SETTLED: u64 = 200_000;
@@ -55,6 +55,7 @@ fn writer() {
     let (node, token) = (variable("MQRAFT_NODE"), variable("MQRAFT_FENCING_TOKEN"));
     let mut gate = UnixStream::connect(gate).expect("the gate is open");
     let mut answers = BufReader::new(gate.try_clone().expect("a second handle"));
+    let interval = Duration::from_millis(variable(WRITE_INTERVAL).parse().expect("a number"));
     let own = std::process::id();
     let mut answer = String::new();
     loop {
@@ -64,7 +65,7 @@ fn writer() {
         answer.clear();
         answers.read_line(&mut answer).expect("the gate answers");
         // The rate of writes, not a wait for an effect.
-        std::thread::sleep(WRITE_INTERVAL);
+        std::thread::sleep(interval);
     }
 }
 
@@ -276,6 +277,7 @@ impl Stage {
             "run --insecure --broker {url} --id {name} --grace 200ms --ttl 3500ms"
         ));
         let writer = std::env::current_exe().expect("this test");
+        command.env(WRITE_INTERVAL, testkit::sized("30", "3"));
         command.env(GATE, &self.gate.socket).arg("--").arg(writer);
         command.args([
             "--exact",

@@ -48,7 +48,7 @@ fn story(nodes: usize, transport: Transport, salt: u64) {
     println!("{nodes} nodes, {transport:?}, {rounds} rounds, seed {seed:#x}");
     let mut rng = Rng::with_seed(seed);
     let mut cluster = Cluster::start(nodes, transport);
-    let writers = Writers::start(&cluster, 4);
+    let writers = Writers::start(&cluster, testkit::sized(1, 4));
     cluster.check(writers.wait_for_progress(PROGRESS), "no first write");
 
     for round in 1..=rounds {

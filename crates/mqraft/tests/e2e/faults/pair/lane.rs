@@ -16,7 +16,7 @@ use crate::faults::worker::{Work, judge};
 /// A service that has worked for so long without a gap has survived: it is longer than the failover time.
 const STEADY: Duration = Duration::from_millis(2_200);
 
-/// A longer pause of the program is a gap.
+/// A longer pause of the program is a gap. A sample allows [`STEADY`].
 const GAP: Duration = Duration::from_millis(300);
 
 /// How many lines of the logs a failure shows.
@@ -346,6 +346,7 @@ impl Lane {
 
     /// Waits until the service works steadily, and not on `lost`. Returns how long after `since` that began.
     fn await_service(&self, since: Duration, lost: Option<String>) -> Duration {
+        let gap = testkit::sized(STEADY, GAP);
         let mut stretch: Option<(Duration, Work)> = None;
         let is_steady = wait_for(PATIENCE, || {
             let work = Work::latest(self.site.dir(), SERVICE);
@@ -354,7 +355,7 @@ impl Lane {
                 return false;
             };
             let goes_on =
-                |(_, last): &(Duration, Work)| last.pid == work.pid && work.at < last.at + GAP;
+                |(_, last): &(Duration, Work)| last.pid == work.pid && work.at < last.at + gap;
             let from = stretch
                 .take()
                 .filter(goes_on)

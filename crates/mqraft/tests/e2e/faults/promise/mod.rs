@@ -207,7 +207,7 @@ fn try_loss(
         .find(|it| *it == holder)
         .or(rng.choice(promised))?;
     site.power_off(number_of(lost));
-    let took = Site::within(FAILOVER + START, || site.works());
+    let took = Site::within(testkit::time_limit(FAILOVER + START), || site.works());
     let took =
         took.unwrap_or_else(|| panic!("{story}: the loss of {lost} was not survived: {status}"));
     Some((lost == holder, took))
@@ -238,7 +238,7 @@ fn repair(site: &mut Site, story: &str) -> usize {
     );
     // The status may still be that of a machine that has just been switched off.
     assert!(
-        Site::within(NOTICED, || site.works()).is_some(),
+        Site::within(testkit::time_limit(NOTICED), || site.works()).is_some(),
         "{story}: the repaired site does not work"
     );
     site.forget_logs();

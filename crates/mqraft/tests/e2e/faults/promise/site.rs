@@ -170,7 +170,8 @@ impl Site {
 
     /// Whether a neighbour gets an answer at the service's address.
     pub(super) fn works(&self) -> bool {
-        let line = format!("timeout 1 mosquitto_pub -h {ADDRESS} -p 1890 -t up -n -q 1");
+        let seconds = testkit::sized(5, 1);
+        let line = format!("timeout {seconds} mosquitto_pub -h {ADDRESS} -p 1890 -t up -n -q 1");
         self.shell(0, &line).output().unwrap().status.success()
     }
 

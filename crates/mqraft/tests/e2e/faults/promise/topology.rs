@@ -296,7 +296,7 @@ fn round(seed: u64) -> [&'static str; 2] {
     // A claim from before the loss may last this long.
     std::thread::sleep(FAILOVER);
     assert!(
-        plant.works_within(RECOVERED),
+        plant.works_within(testkit::time_limit(RECOVERED)),
         "{story}: the loss of gw-{lost} was not survived: {status}"
     );
     match *lost {

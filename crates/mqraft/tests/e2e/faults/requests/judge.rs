@@ -105,7 +105,7 @@ pub(crate) fn judge(calls: &[Call], changes: &[Change]) -> Verdict {
         assert_eq!(before, None, "done twice, again in {change:?}: {writer:?}");
         let took = seen.saturating_sub(writer.sent_again);
         assert!(
-            took <= LIFETIME,
+            took <= testkit::time_limit(LIFETIME),
             "done {took:?} after it was sent: {writer:?}"
         );
         verdict.latest_change = verdict.latest_change.max(took);

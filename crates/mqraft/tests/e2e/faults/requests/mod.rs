@@ -1,4 +1,4 @@
-//! Tests JSON requests from ten MQTT clients while the leader is repeatedly paused or disconnected.
+//! Tests JSON requests from several MQTT clients while the leader is repeatedly paused or disconnected.
 //!
 //! ```text
 //!  c0 … c9 ──▶ broker ──┬── path ── gw-1
@@ -131,7 +131,7 @@ fn requests_are_done_once_or_not_at_all() {
     let (stop, stopped) = watch::channel(false);
     let url = stage.bench.url();
     runtime.spawn(observe(url.clone(), begin, Arc::clone(&changes)));
-    let askers: Vec<_> = (0..ASKERS)
+    let askers: Vec<_> = (0..testkit::sized(3, ASKERS))
         .map(|number| {
             let calls = Arc::clone(&calls);
             let rng = rng.fork();
@@ -149,7 +149,7 @@ fn requests_are_done_once_or_not_at_all() {
         let what = stage.break_something(&mut rng);
         // Requests go on before the next fault: each finds a leader at work.
         eventually!(
-            || answered() > before + ASKERS,
+            || answered() > before + askers.len(),
             "no node answers after {what}"
         );
         hold(Duration::from_millis(rng.u64(..1_000)));

@@ -83,8 +83,9 @@ impl Plant {
             self.cables[seat.machine].url(),
             self.ports[seat.machine][seat.service],
         );
+        let (failover, start) = testkit::sized(("6s", "10s"), ("2s", "3s"));
         let mut command = self.bench.command(&format!(
-            "run --insecure --broker {url} --id {id} --name {name} --failover 2s --check-start 3s"
+            "run --insecure --broker {url} --id {id} --name {name} --failover {failover} --check-start {start}"
         ));
         let stubborn = ["sh", "-c", "trap '' TERM; exec \"$@\"", "sh"];
         match seat.service {
