@@ -3,7 +3,8 @@
 #
 #   spec/check.sh ci       small bounds, all states
 #   spec/check.sh large    larger bounds, one of them beyond ten million distinct states
-#   spec/check.sh guards   takes one guard away after the other; TLC must find what breaks
+#   spec/check.sh guards   takes one guard away after the other; TLC must find what breaks. Names
+#                          from guards.txt may follow; target/tla/guards keeps the configurations
 #   spec/check.sh traces   records runs of the real core and replays them in the specification;
 #                          TRACE_SEED is the seed of the first
 #
@@ -67,7 +68,8 @@ holds() {
 
 # Taking the guard away breaks just what the configuration says.
 breaks() {
-  local expected
+  local name expected
+  name=$(basename "$1" .cfg)
   expected=$(sed -n 's/^\\\* expects: //p' "$1")
   tlc "$1" "$(module "$1")" "$brief" || true
   if ! grep -q -E "(Invariant|Action property) $expected is violated" "$scratch/out"; then
@@ -77,7 +79,7 @@ breaks() {
   fi
   local steps
   steps=$(grep -c -E '^State [0-9]+:' "$scratch/out")
-  printf '%-44s breaks %s after %s steps\n' "$1" "$expected" "$((steps - 1))"
+  printf '%-44s breaks %s after %s steps\n' "$name" "$expected" "$((steps - 1))"
 }
 
 # each WHAT CONFIGS...: does it with every configuration, some at a time.
@@ -85,6 +87,20 @@ each() {
   local what=$1
   shift
   printf '%s\n' "$@" | xargs -P "$jobs" -I{} ./check.sh "$what" {}
+}
+
+# guards [NAMES...]: generates the configurations of guards.txt, and checks these or all of them.
+guards() {
+  local folder=../target/tla/guards name configs=()
+  rm -rf "$folder"
+  mkdir "$folder"
+  awk -v folder="$folder" -f guards.awk guards.txt
+  for name; do
+    [ -f "$folder/$name.cfg" ] || { echo "guards.txt has no guard $name" >&2; return 2; }
+    configs+=("$folder/$name.cfg")
+  done
+  [ $# -gt 0 ] || configs=("$folder"/*.cfg)
+  each breaks "${configs[@]}"
 }
 
 # replay VOTERS KIND FILES...: how many of the recorded runs TLC accepts, as "KIND accepted runs
@@ -140,7 +156,7 @@ ci)
     take_over.cfg take_over_store.cfg take_over_move.cfg take_over_vouch.cfg standby.cfg
   ;;
 large) each holds elections.cfg catch_up_large.cfg lease_large.cfg lease_grow.cfg lease_shrink.cfg joint_leader.cfg joint_twice.cfg large.cfg ;;
-guards) each breaks guards/*.cfg ;;
+guards) "$@" ;;
 traces) traces ;;
 holds | breaks) "$1" "$2" ;;
 replay) "$@" ;;
