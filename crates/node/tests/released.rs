@@ -6,9 +6,12 @@
 
 #![allow(deprecated, dead_code)]
 
+mod election;
+mod messaging;
 mod names;
 mod operations;
 mod services;
+mod stored;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};

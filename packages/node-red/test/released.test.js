@@ -22,7 +22,7 @@ async function expectContext(t, release, folders, broker) {
   assert.deepEqual(await red.run("[global.get('at').getTime(), Buffer.isBuffer(global.get('bytes'))]"), [1e12, true]);
 }
 
-for (const release of ['ef91bca']) {
+for (const release of ['ef91bca', '9175263', 'f4dab55']) {
   test(`the context of ${release} is read from the cluster`, async (t) => {
     await expectContext(t, release, ['raft-data'], (await mosquitto()).url);
   });

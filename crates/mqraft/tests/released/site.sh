@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Starts a broker, and defines the helpers of record-pair.sh and record-lone.sh.
+# Starts a broker, and defines the helpers of the scripts record-*.sh.
 program=$(realpath "$1") work=$(mktemp -d) pids=()
 
 with_descendants() {
@@ -35,6 +35,7 @@ both_are_offline() { [ "$(retained -t 'raft/pair/nodes/+/status' | grep -c offli
 
 port=$(python3 -c 'import socket; s = socket.socket(); s.bind(("127.0.0.1", 0)); print(s.getsockname()[1])')
 printf 'listener %s 127.0.0.1\nallow_anonymous true\n' "$port" >"$work/mosquitto.conf"
+printf 'log_type %s\n' error warning notice subscribe >>"$work/mosquitto.conf"
 mosquitto -c "$work/mosquitto.conf" 2>"$work/mosquitto.log" &
 pids+=($!)
 await mosquitto_pub -h 127.0.0.1 -p "$port" -t up -n

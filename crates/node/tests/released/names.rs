@@ -169,3 +169,21 @@ mod since_9175263 {
         use raft_over_mqtt::testing::TestCluster;
     }
 }
+
+/// Leaves out `__private`, whose paths may change in any release.
+mod since_f4dab55 {
+    use raft_over_mqtt::admin::{
+        Absence, ClusterFacts, ClusterLevel, ClusterVerdict, NodeFacts, NodePath, NodePaths,
+        NodeReport, Problem, Survival, Voters,
+    };
+    use raft_over_mqtt::messaging::{
+        Message, Messaging, MessagingError, Output, PublishOptions, Qos, Subscription,
+    };
+    use raft_over_mqtt::reserved::{
+        CONSUMERS, PAIRED, REQUESTS, RETIRED, TOKEN_CLOCK, TOKEN_FLOOR,
+    };
+
+    mod blocking {
+        use raft_over_mqtt::blocking::{Messaging, Output, Subscription};
+    }
+}

@@ -8,7 +8,12 @@ use testkit::recorded::{
     Gateways, RELEASES, RELEASES_WITH_DIRECT, RELEASES_WITH_INIT, RELEASES_WITH_SERVICES,
     RELEASES_WITH_SETUP, RecordedPair, recording, restore,
 };
-use testkit::{Answer, Bench, Process, eventually, sample, todays_program};
+use testkit::{Answer, Bench, Process, eventually, sample, sized, todays_program};
+
+/// A command that has to succeed. In a sample it may wait for a slow machine to elect a leader.
+fn patient(words: &str) -> String {
+    format!("{words} {}", sized("--timeout 60s", ""))
+}
 
 #[test]
 fn every_recording_is_tested() {
@@ -40,7 +45,7 @@ fn a_cluster_goes_on_with_what_a_release_stored() {
             ))
         };
         let mut nodes: Vec<Process> = ["a", "b", "c"].map(start).into();
-        let ask = |words: &str| bench.run_ok(&format!("{words} {flags}"));
+        let ask = |words: &str| bench.run_ok(&patient(&format!("{words} {flags}")));
         assert_eq!(ask("list").stdout, expected("expected.txt"));
         assert_eq!(ask("settings").stdout, expected("settings.txt"));
 
@@ -83,7 +88,7 @@ fn gateways_that_a_release_set_up_run_their_program_again() {
         let machines = Gateways::MACHINES.map(|machine| gateways.start(todays_program(), machine));
         gateways.await_starts(1, &machines);
         gateways.await_whole(&machines);
-        let keys = gateways.ask("list").expect_exit(0).stdout;
+        let keys = gateways.ask(&patient("list")).expect_exit(0).stdout;
         assert_eq!(keys, gateways.recorded_keys());
     }
 }
@@ -107,7 +112,10 @@ fn a_pair_that_a_release_set_up_keeps_its_service_order_and_files() {
         pair.await_healthy(build, "gw-2", &machines);
         assert_eq!(pair.files("gw-2"), pair.read("files.txt"));
         assert!(!pair.bench.path("gw-2/files/debug.log").exists());
-        assert_eq!(pair.ask(build, "list").stdout, pair.read("keys.txt"));
+        assert_eq!(
+            pair.ask(build, &patient("list")).stdout,
+            pair.read("keys.txt")
+        );
     }
 }
 
@@ -146,7 +154,9 @@ fn both_return_with_their_history_and_need_no_broker() {
 
         let recorded: Value = pair.read("history.json").parse().expect("JSON");
         let recorded = recorded["history"].as_array().expect("a list");
-        let history = pair.ask(build, "service history collector -o json").json();
+        let history = pair
+            .ask(build, &patient("service history collector -o json"))
+            .json();
         let history = history["history"].as_array().expect("a list");
         assert!(
             recorded.len() >= 2 && history.starts_with(recorded),
@@ -157,7 +167,7 @@ fn both_return_with_their_history_and_need_no_broker() {
             machine.expect_log("direct path to");
         }
         pair.bench.broker().kill();
-        let list = pair.ask(build, "list").expect_exit(0);
+        let list = pair.ask(build, &patient("list")).expect_exit(0);
         assert_eq!(list.stdout, pair.read("keys.txt"));
     }
 }
@@ -170,7 +180,10 @@ fn one_returns_and_takes_over() {
         pair.await_healthy(build, "gw-2", &machines);
         machines[0].assert_logged("taking over without gw-1");
         assert_eq!(pair.files("gw-2"), pair.read("files.txt"));
-        assert_eq!(pair.ask(build, "list").stdout, pair.read("keys.txt"));
+        assert_eq!(
+            pair.ask(build, &patient("list")).stdout,
+            pair.read("keys.txt")
+        );
     }
 }
 
@@ -178,11 +191,14 @@ fn one_returns_and_takes_over() {
 #[cfg(target_os = "linux")]
 #[test]
 fn a_lone_machine_of_a_release_continues_and_its_invitation_still_works() {
-    for release in RELEASES_WITH_SETUP {
+    for release in sample(1, RELEASES_WITH_SETUP.iter().rev()) {
         let (pair, build) = (RecordedPair::restore_lone(release), todays_program());
         let lone = pair.start(build, "gw-1");
         lone.expect_log("taking over without gw-2");
-        assert_eq!(pair.ask(build, "list").stdout, pair.read("keys.txt"));
+        assert_eq!(
+            pair.ask(build, &patient("list")).stdout,
+            pair.read("keys.txt")
+        );
 
         let bench = &pair.bench;
         let join = format!(
@@ -195,7 +211,9 @@ fn a_lone_machine_of_a_release_continues_and_its_invitation_still_works() {
         });
         Answer::of_process(join).expect_exit(0);
         assert_eq!(
-            bench.run_ok("list --config gw-3/mqraft.toml").stdout,
+            bench
+                .run_ok(&patient("list --config gw-3/mqraft.toml"))
+                .stdout,
             pair.read("keys.txt")
         );
     }
@@ -220,6 +238,6 @@ fn the_directories_of_releases_take_frame_version_2_and_refuse_1() {
                 .expect_failure(2, "newer than frame version 1");
             bench.process(&format!("{node} 2"))
         });
-        bench.run_ok(&format!("put after yes {flags}"));
+        bench.run_ok(&patient(&format!("put after yes {flags}")));
     }
 }

@@ -20,7 +20,9 @@ pub use pair::RecordedPair;
 const SEGMENT: u64 = 4 << 20;
 
 /// The commits of all releases, oldest first.
-pub const RELEASES: [&str; 5] = ["e18bac1", "4ff7981", "9a4e16d", "ef91bca", "9175263"];
+pub const RELEASES: [&str; 6] = [
+    "e18bac1", "4ff7981", "9a4e16d", "ef91bca", "9175263", "f4dab55",
+];
 
 /// The releases that have `mqraft init` and `--auto`.
 pub const RELEASES_WITH_INIT: &[&str] = RELEASES.split_at(1).1;
