@@ -18,8 +18,8 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 /// How soon a command is killed after it was cancelled.
 const CANCEL_POLL: Duration = Duration::from_millis(5);
 
-/// How long the last output of a command that failed is waited for: a process that it left may keep the pipe open.
-const LAST_OUTPUT: Duration = Duration::from_millis(100);
+/// How long to wait for the last output of a failed command. A process that it left behind may keep the pipe open.
+const LAST_OUTPUT: Duration = Duration::from_secs(1);
 
 /// How much of a line of output is read at a time, in bytes, and how much is logged, in characters.
 const LONGEST_LINE: u64 = 4_096;
@@ -151,16 +151,14 @@ fn wait(shell: &mut Child, timeout: Duration, is_cancelled: &AtomicBool) -> Outc
             format!("it had not ended after {timeout:?}, and was killed")
         }
     };
-    let patience = LAST_OUTPUT;
-    // The unit tests assert the last line, which comes late on a busy machine.
-    #[cfg(test)]
-    let patience = testkit::time_limit(patience);
-    Err(Unconfirmed::Failed(match output.recv_timeout(patience) {
-        Ok(line) if !line.is_empty() => {
-            format!("{end}: {}", short_line(&mqtt::input::redact(&line), LOGGED))
-        }
-        _ => end,
-    }))
+    Err(Unconfirmed::Failed(
+        match output.recv_timeout(LAST_OUTPUT) {
+            Ok(line) if !line.is_empty() => {
+                format!("{end}: {}", short_line(&mqtt::input::redact(&line), LOGGED))
+            }
+            _ => end,
+        },
+    ))
 }
 
 /// Reads a pipe to its end, and sends the last line that is not blank.
