@@ -1,4 +1,5 @@
-# Runs .ci/run as root on Debian, whose packages it installs, and the library's tests on Windows and macOS.
+# Runs .ci/run as root on Debian, whose packages it installs, the library's tests on Windows, and the README's two
+# commands on macOS.
 #
 # NOT RUN: this workflow is checked with actionlint only. .ci/run itself runs before every change lands.
 name: ci
@@ -15,12 +16,15 @@ concurrency:
   group: ci-${{ github.ref }}
   cancel-in-progress: true
 
+env:
+  RUSTUP_TOOLCHAIN: 1.95.0
+
 jobs:
   run:
     runs-on: ubuntu-latest
     timeout-minutes: 60
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.95.0-bookworm
       # Tests create network and mount namespaces, and need a first process that reaps orphans.
       options: --privileged --init
     steps:
@@ -35,12 +39,8 @@ jobs:
       - run: rustup component add clippy rustfmt
       - run: .ci/run
 
-  library:
-    strategy:
-      fail-fast: false
-      matrix:
-        os: [windows-latest, macos-latest]
-    runs-on: ${{ matrix.os }}
+  windows:
+    runs-on: windows-latest
     timeout-minutes: 45
     steps:
       # Tests compare recorded files byte by byte.
@@ -48,8 +48,18 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      - run: cargo build --locked --profile test -p mqraft-store -p raft-over-mqtt -p testkit --bins --examples --tests
+      - run: rustup toolchain install ${{ env.RUSTUP_TOOLCHAIN }} --profile minimal
+      - run: cargo build --locked -p mqraft-store -p raft-over-mqtt -p testkit --bins --examples --tests
       - run: cargo test --locked -p mqraft-store -p raft-over-mqtt -p testkit --tests --no-fail-fast
       - run: cargo check --locked -p node-package -p python-package
-      - if: runner.os == 'macOS'
-        run: cargo check --locked -p mqraft
+
+  macos:
+    runs-on: macos-latest
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          persist-credentials: false
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
+      - run: cargo run -- demo --exit
+      - run: scripts/test.sh

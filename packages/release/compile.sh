@@ -32,11 +32,7 @@ RUSTFLAGS="${RUSTFLAGS:-} --remap-path-prefix=${CARGO_HOME:-$HOME/.cargo}=cargo 
 export RUSTFLAGS
 
 case $target in
-  *-darwin)
-    # Python's functions are found when it loads the library.
-    RUSTFLAGS+=" -C link-arg=-Wl,-undefined,dynamic_lookup"
-    exec cargo build "${arguments[@]}" --target "$target"
-    ;;
+  *-darwin) exec cargo build "${arguments[@]}" --target "$target" ;;
   # Linked statically, which is the default for musl, there would be no shared libraries.
   *-musl) RUSTFLAGS+=" -C target-feature=-crt-static" ;;
   *) target+=.$glibc ;;
