@@ -47,8 +47,8 @@ impl SlowPath {
         })
     }
 
-    /// Opens a path to `port` as to a broker with short queues: of the PUBLISH packets that come back
-    /// within a tenth of a second, those beyond the first `queue` are dropped.
+    /// Opens a path to `port` as to a broker with short queues. Of consecutive PUBLISH packets from the broker that have
+    /// at least 1 KiB, it drops those beyond the first `queue`, however slowly they arrive.
     ///
     /// # Panics
     ///
@@ -56,13 +56,13 @@ impl SlowPath {
     pub fn dropping_bursts(port: u16, queue: usize) -> SlowPath {
         SlowPath::open(port, move |client, broker| {
             carry(client, broker, Duration::ZERO);
-            let (mut since, mut burst) = (Instant::now(), 0);
+            let mut burst = 0;
             carry_packets(broker, client, move |packet| {
-                if since.elapsed() > MOMENT {
-                    (since, burst) = (Instant::now(), 0);
+                if !is_publish(packet) {
+                    return true;
                 }
-                burst += usize::from(is_publish(packet));
-                !is_publish(packet) || burst <= queue
+                burst = if packet.len() >= 1024 { burst + 1 } else { 0 };
+                burst <= queue
             });
         })
     }
@@ -262,7 +262,7 @@ const RETAIN: u8 = 1;
 /// A CONNECT of MQTT 3.1.1 without a client id and without a keep alive.
 const ANONYMOUS_CONNECT: &[u8] = b"\x10\x0c\0\x04MQTT\x04\x02\0\0\0\0";
 
-/// What comes within it is one burst.
+/// How long a packet is held back.
 const MOMENT: Duration = Duration::from_millis(100);
 
 fn is_publish(packet: &[u8]) -> bool {

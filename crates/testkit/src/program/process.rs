@@ -178,8 +178,20 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
+        // A failed test has skipped its own clean-up. Others may rely on what the children do once their parent is dead.
+        if std::thread::panicking() && matches!(self.child.try_wait(), Ok(None)) {
+            kill_with_descendants(Pid::from_child(&self.child));
+        }
         self.kill();
     }
+}
+
+fn kill_with_descendants(pid: Pid) {
+    // A stopped parent starts no further children.
+    let _ = kill_process(pid, Signal::STOP);
+    let children = children_of(pid.as_raw_pid().unsigned_abs());
+    children.into_iter().for_each(kill_with_descendants);
+    let _ = kill_process(pid, Signal::KILL);
 }
 
 /// The logs of these processes, one after the other.

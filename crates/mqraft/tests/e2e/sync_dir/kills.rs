@@ -44,7 +44,7 @@ fn lane(mode: &str, kills: u64, seed: u64) -> Vec<Duration> {
     std::fs::create_dir_all(bench.path("m0/old")).unwrap();
     (0..20).for_each(|number| drop(bench.write(&format!("m0/old/{number}"), "")));
     // A busy machine needs more than the default age for a copy.
-    let (limit, age_flag) = testkit::sized((3 * AGE, "--sync-age 15s"), (AGE, ""));
+    let age_flag = testkit::sized("--sync-age 15s", "");
     let pause = testkit::sized(0.01, 0.001);
     let start = |number: u64| {
         let (id, broker) = (number % 2, bench.insecure());
@@ -62,13 +62,19 @@ fn lane(mode: &str, kills: u64, seed: u64) -> Vec<Duration> {
     found_by(&holder);
     let kill = |number| {
         let (started_at, standby) = (now(), start(number));
-        // Longer than the age, so that a copy that stands still is noticed.
-        let kill_at = started_at + limit + Duration::from_millis(rng.u64(100..2_100));
-        holder.expect_soon(|| now() >= kill_at);
+        if testkit::is_full() {
+            // Longer than the age, so that a copy that stands still is noticed.
+            let kill_at = started_at + AGE + Duration::from_millis(rng.u64(100..2_100));
+            holder.expect_soon(|| now() >= kill_at);
+        } else {
+            // The first copy may have begun before the standby started.
+            (0..2).for_each(|_| await_next_copy(&holder));
+        }
         holder.assert_not_logged("program ended");
         let killed_at = now();
         holder.kill();
         let age = killed_at.saturating_sub(found_by(&standby));
+        let limit = testkit::sized(killed_at - started_at, AGE);
         assert!(
             age <= limit,
             "{mode}, seed {seed}: {age:?}\n{}",
@@ -88,6 +94,12 @@ fn lane(mode: &str, kills: u64, seed: u64) -> Vec<Duration> {
         age
     };
     (1..=kills).map(kill).collect()
+}
+
+fn await_next_copy(holder: &Process) {
+    let copies = || holder.log().matches("stored a copy").count();
+    let before = copies();
+    holder.expect_soon(|| copies() > before);
 }
 
 /// When the last transaction was made that a machine's program has found.
