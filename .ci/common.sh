@@ -16,7 +16,7 @@ built=$(realpath -m "${CARGO_TARGET_DIR:-target}")/debug
 # The program, the packages' libraries, the examples and the tests. One command, because cargo builds
 # a crate again for each other set of features.
 build_everything() {
-  cargo build --locked --profile test --workspace --lib --examples --tests
+  cargo build --locked --workspace --lib --examples --tests
 }
 
 # timed NAME COMMAND…: runs a command or function that stops at its first error, and adds a row to the table that is

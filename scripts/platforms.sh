@@ -53,7 +53,7 @@ unsigned char SystemFunction036(void *, unsigned long);
 __declspec(dllexport) int ProcessPrng(void *buffer, unsigned long long size) { return SystemFunction036(buffer, size); }
 C
   local tested=(-p mqraft-store -p raft-over-mqtt -p testkit)
-  cross $windows build --profile test "${tested[@]}" --bins --examples --tests
+  cross $windows build "${tested[@]}" --bins --examples --tests
   # Tests that need Mosquitto or a Unix tool say that they are skipped. More threads would overload Wine's server.
   RUST_TEST_THREADS=2 MQRAFT_REQUIRE_ALL=0 MQRAFT_TEST_SIZE=sample CARGO_TARGET_X86_64_PC_WINDOWS_GNU_RUNNER=wine \
     cross $windows test "${tested[@]}" --tests --no-fail-fast

@@ -5,8 +5,8 @@
 # Without Mosquitto the tests use the embedded broker; those that need root or a missing program are skipped. With
 # MQRAFT_REQUIRE_ALL=1 they fail instead.
 #
-#   --full           runs every seed, order and round, where the default is a small fixed sample;
-#                    the same as MQRAFT_TEST_SIZE=full
+#   --full           runs every seed and round, with the full load and the bounds on real time, and needs an idle
+#                    machine; the same as MQRAFT_TEST_SIZE=full
 #   --install        first installs the programs that the tests start from Debian's packages, which needs root
 #   --list-skipped   prints the names of the skipped tests, and not only the reasons
 set -euo pipefail
@@ -38,46 +38,27 @@ export MQRAFT_SKIPPED=$scratch/skipped
 touch "$MQRAFT_SKIPPED"
 
 size=${MQRAFT_TEST_SIZE:-sample}
-cargo_test=(cargo test --workspace --locked --no-fail-fast)
 
-# in_background NAME ARGUMENT…: starts `cargo test` with its output in the file NAME, and adds the job to `started`.
-in_background() {
-  (
-    # A background job would otherwise ignore Ctrl-C.
-    trap - INT QUIT
-    exec "${cargo_test[@]}" "${@:2}"
-  ) >"$scratch/$1" 2>&1 &
-  started+=($!)
-}
-
-# Cargo runs one test program after the other, but the end-to-end tests mostly wait. This runs the other programs
-# meanwhile, and prints their output afterwards.
-run_side_by_side() {
-  local others job started=() result=0
-  mapfile -t others < <("${cargo_test[@]}" --no-run --color never 2>&1 | sed -n -e '/\/e2e-/d' \
-    -e 's/^ *Executable tests\/.*\/\(.*\)-[0-9a-f]*)$/--test=\1/p' \
-    -e 's/^ *Executable .*\/examples\/\(.*\)-[0-9a-f]*)$/--example=\1/p')
-  [ ${#others[@]} -gt 0 ] || { echo "cargo names no test programs"; return 1; }
-  # These mostly compute, so more threads would only delay the others.
-  RUST_TEST_THREADS=4 in_background unit --lib --bins
-  in_background integration "${others[@]}"
-  in_background doc --doc
-  RUST_TEST_THREADS=${RUST_TEST_THREADS:-14} "${cargo_test[@]}" --test e2e || result=$?
-  for job in "${started[@]}"; do wait "$job" || result=$?; done
-  cat "$scratch"/{unit,integration,doc}
-  return "$result"
-}
-
-run_tests() {
-  if [ $# = 0 ] && [ "$size" = sample ]; then run_side_by_side; else "${cargo_test[@]}" "$@"; fi
+# The processes that tests have started and that still run, which inherit their TMPDIR. Finds none without /proc.
+leftover_processes() {
+  grep -lsF "TMPDIR=$scratch/tmp" /proc/[0-9]*/environ | cut -d / -f 3 || true
 }
 
 # `cargo test` does not build the packages' native libraries, which a test loads.
-cargo build --locked --profile test --workspace --lib --examples --tests
+cargo build --locked --workspace --lib --examples --tests
 [ -z "$installer" ] || wait "$installer"
 
 result=0
-TMPDIR=$scratch/tmp run_tests "$@" 2>&1 | tee "$scratch/output" || result=$?
+TMPDIR=$scratch/tmp cargo test --workspace --locked --no-fail-fast "$@" 2>&1 | tee "$scratch/output" || result=$?
+
+# The last test's processes may still be exiting.
+deadline=$((SECONDS + 30))
+while [ -n "$(leftover_processes)" ] && [ "$SECONDS" -lt "$deadline" ]; do sleep 0.2; done
+for pid in $(leftover_processes); do
+  echo "A test left this process behind, which is now killed: $(tr '\0' ' ' <"/proc/$pid/cmdline")"
+  kill -KILL "$pid" || true
+  result=1
+done
 if [ -n "$(ls -A "$scratch/tmp")" ]; then
   printf '\nThe tests left files in their temporary directory, which is now removed:\n'
   find "$scratch/tmp" -mindepth 1 -maxdepth 3
@@ -113,11 +94,11 @@ fi
 echo
 [ "$ignored" = 0 ] || echo "Not counted: $ignored with #[ignore], which belong to .ci/campaign or are helpers of other tests."
 if [ "$result" != 0 ] && [ "$failed" = 0 ]; then
-  echo "cargo test failed: see above."
+  echo "The run failed: see above."
 elif [ $((passed + failed + skipped)) = 0 ]; then
   echo "No test matches these arguments."
   result=1
 fi
-if [ "$size" = sample ]; then echo "Size: sample. --full runs all seeds and rounds."; else echo "Size: $size."; fi
+if [ "$size" = sample ]; then echo "Size: sample. --full adds seeds, load and time limits."; else echo "Size: $size."; fi
 echo "$passed passed, $failed failed, $skipped skipped"
 exit "$result"
