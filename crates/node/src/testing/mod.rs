@@ -54,7 +54,7 @@ const ELECTION_TIMEOUT: Duration = Duration::from_millis(150);
 /// How long a wait may take before it fails the test.
 const DEADLINE: Duration = Duration::from_secs(30);
 
-const POLL_INTERVAL: Duration = Duration::from_millis(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Returns the builder of a node, given a broker URL and the node's name.
 type Configure = dyn Fn(&str, &str) -> Result<NodeBuilder> + Send + Sync;
@@ -108,8 +108,8 @@ impl TestCluster {
     /// replaces the builder's data directory. If the builder leaves them open, it also makes all `names` voters, uses no
     /// cluster key, and shortens the election timeout.
     ///
-    /// Nodes without a list of voters, such as those of [`RaftNode::elect`],
-    /// need a few seconds to form their cluster.
+    /// Nodes without a list of voters need a few seconds to form their cluster. Those of [`RaftNode::elect`] also keep
+    /// their default timing, so a failover takes a second.
     ///
     /// ```
     /// use raft_over_mqtt::RaftNode;
@@ -300,7 +300,10 @@ impl TestCluster {
         if node.ring.is_none() {
             node = node.insecure();
         }
-        if node.follows_link && node.failover.is_none() && node.heartbeat_interval.is_none() {
+        let has_default_timing =
+            node.follows_link && node.failover.is_none() && node.heartbeat_interval.is_none();
+        // A node that creates a new cluster waits only for its own lease, which must not be shorter than its predecessor's.
+        if has_default_timing && !node.refounds {
             // It still follows the link, so that it grows on an overloaded machine.
             node.election_timeout = ELECTION_TIMEOUT;
         }

@@ -128,6 +128,22 @@ fn the_election_timeout_of_the_founders_stays_the_lease_under_other_leaders() {
 }
 
 #[test]
+fn the_short_lease_of_a_test_cluster_grows_on_a_slow_machine() {
+    let mut world = World::with(&ABC, |voter, key, voters| {
+        let mut config = with_timeout(150, Config::new(voter, key, name("plant"), voters));
+        config.raft.heartbeat_interval = Options::heartbeat_interval(config.raft.election_timeout);
+        (config.raft.follows_link, config.fixes_lease) = (true, false);
+        config
+    });
+    assert_eq!(settled(&mut world).0, 150);
+    let slow = ABC.map(|node| (node.to_owned(), Duration::from_millis(100)));
+    world.delays.round_trips.extend(slow);
+    assert_eq!(settled(&mut world), (1_000, LeaseSource::Automatic));
+    let leader = world.leader().expect("a leader");
+    assert!(world.node(leader.as_str()).replica.status().is_leader);
+}
+
+#[test]
 fn a_founder_does_not_fix_a_lease_that_was_made_automatic() {
     let mut world = World::with(&ABC, |voter, key, voters| {
         with_timeout(1_000, Config::new(voter, key, name("plant"), voters))

@@ -117,7 +117,17 @@ impl Replica {
 
     /// A leader keeps an operator's lease, and one that equals an election timeout that its user has set.
     fn may_change_lease(&self, agreed: AgreedSettings) -> bool {
-        agreed.lease_source() != LeaseSource::Operator && !self.is_set_timeout(agreed.settings)
+        let is_operators = agreed.lease_source() == LeaseSource::Operator;
+        self.is_starting_lease(agreed) || !(is_operators || self.is_set_timeout(agreed.settings))
+    }
+
+    /// Whether the lease is still the value from which this node's timing adapts. That of a test cluster is shorter than
+    /// the default, so by its length alone it would count as an operator's.
+    fn is_starting_lease(&self, agreed: AgreedSettings) -> bool {
+        self.options.follows_link
+            && self.pace.failover.is_none()
+            && agreed.recorded_source.is_none()
+            && agreed.settings.lease() == self.options.election_timeout
     }
 
     fn is_set_timeout(&self, settings: Settings) -> bool {
