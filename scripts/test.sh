@@ -38,6 +38,8 @@ export MQRAFT_SKIPPED=$scratch/skipped
 touch "$MQRAFT_SKIPPED"
 
 size=${MQRAFT_TEST_SIZE:-sample}
+# The eight tests at once of .cargo/config.toml suit two cores or more.
+if [ "$(nproc 2>/dev/null)" = 1 ]; then export RUST_TEST_THREADS=${RUST_TEST_THREADS:-4}; fi
 
 # The processes that tests have started and that still run, which inherit their TMPDIR. Finds none without /proc.
 leftover_processes() {

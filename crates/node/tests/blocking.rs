@@ -84,7 +84,7 @@ fn dropping_the_last_handle_stops_the_node_even_inside_a_runtime() {
 
 #[test]
 fn work_wakes_when_the_lead_is_lost_and_starts_again_when_it_returns() {
-    let cluster = three(|node| node);
+    let cluster = three(steady);
     let [a, ..] = &cluster.nodes;
     let (report, tokens) = mpsc::channel();
     thread::scope(|scope| {

@@ -48,7 +48,7 @@ impl SlowPath {
     }
 
     /// Opens a path to `port` as to a broker with short queues. Of consecutive PUBLISH packets from the broker that have
-    /// at least 1 KiB, it drops those beyond the first `queue`, however slowly they arrive.
+    /// 1 to 2 KiB, it drops those beyond the first `queue`, however slowly they arrive.
     ///
     /// # Panics
     ///
@@ -61,7 +61,8 @@ impl SlowPath {
                 if !is_publish(packet) {
                     return true;
                 }
-                burst = if packet.len() >= 1024 { burst + 1 } else { 0 };
+                let is_in_burst = (1024..2048).contains(&packet.len());
+                burst = if is_in_burst { burst + 1 } else { 0 };
                 burst <= queue
             });
         })

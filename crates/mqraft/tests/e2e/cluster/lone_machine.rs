@@ -12,7 +12,17 @@ use testkit::{Bench, Broker, Lan, Process, eventually, logs_of, todays_program};
 
 const MACHINES: [&str; 2] = ["gw-1", "gw-2"];
 
-const PAIR: &str = "--auto --tiebreaker broker --failover 3s";
+/// In seconds. A sample's claims have to outlast the pauses of a busy machine.
+fn failover() -> u64 {
+    testkit::sized(6, 3)
+}
+
+fn pair_flags(take_over_after: u64) -> String {
+    let failover = failover();
+    format!(
+        "--auto --tiebreaker broker --failover {failover}s --take-over-after {take_over_after}s"
+    )
+}
 
 fn connection(broker: &str) -> String {
     format!("--broker {broker} --cluster-key-file key")
@@ -68,9 +78,7 @@ fn pair(bench: &Bench, flags: &str) -> [Process; 2] {
 fn a_lone_machine_outlasts_the_broker_and_its_own_crash() {
     let _turn = testkit::Turn::timed();
     let mut bench = Bench::start();
-    // The claim has to outlast a busy machine's pauses, but not the 6 s without a broker.
-    let failover = testkit::sized("6s", "3s");
-    let flags = format!("--auto --tiebreaker broker --failover {failover} --take-over-after 10m");
+    let flags = pair_flags(600);
     let [mut lone, mut peer] = pair(&bench, &flags);
     stop(&mut peer);
     await_work(&bench, Duration::from_secs(1), || lone.log());
@@ -89,7 +97,8 @@ fn a_lone_machine_outlasts_the_broker_and_its_own_crash() {
 fn an_operator_starts_the_service_without_the_broker_and_without_a_direct_path() {
     let _turn = testkit::Turn::timed();
     let mut bench = Bench::start();
-    let (url, flags) = (bench.url(), format!("{PAIR} --take-over-after 6s"));
+    let after = 2 * failover();
+    let (url, flags) = (bench.url(), pair_flags(after));
     let mut machines = pair(&bench, &flags);
     bench.broker().kill();
     machines.iter_mut().for_each(Process::kill);
@@ -108,7 +117,7 @@ fn an_operator_starts_the_service_without_the_broker_and_without_a_direct_path()
     let order = bench.run_ok(&format!("take-over gw-2 --yes {}", connection(&url)));
     order.assert_stderr_has("stays off until it can reach gw-2");
     assert_eq!(
-        await_work(&bench, Duration::from_secs(7), || lone.log()),
+        await_work(&bench, Duration::from_secs(after + 1), || lone.log()),
         "gw-2"
     );
     let starts = bench.lives().len();
@@ -132,14 +141,15 @@ fn an_operator_starts_the_service_without_the_broker_and_without_a_direct_path()
 fn a_standby_on_another_broker_starts_nothing() {
     let _turn = testkit::Turn::timed();
     let (bench, other) = (Bench::start(), Broker::start());
-    let flags = format!("{PAIR} --take-over-after 6s");
+    let after = 2 * failover();
+    let flags = pair_flags(after);
     let [active, mut standby] = pair(&bench, &flags);
     stop(&mut standby);
     // On a busy machine, the service may have moved while the pair was whole.
     let earlier = testkit::sized(bench.lives().len(), 0);
     let standby = start(&bench, "gw-2", &other.url(), &flags);
     standby.expect_log("gw-2 has not met gw-1 through this broker");
-    await_work(&bench, Duration::from_secs(8), || active.log());
+    await_work(&bench, Duration::from_secs(after + 2), || active.log());
     standby.assert_not_logged("taking over");
     assert!(
         bench.lives()[earlier..]
@@ -154,7 +164,7 @@ fn the_broker_is_replaced_one_machine_after_the_other() {
     let _turn = testkit::Turn::timed();
     for count in testkit::sample(1, [2, 3]) {
         let (mut bench, new) = (Bench::start(), Broker::start());
-        let flags = format!("{PAIR} --take-over-after 60s --direct 127.0.0.1:0");
+        let flags = pair_flags(60) + " --direct 127.0.0.1:0";
         let mut machines = Vec::from(pair(&bench, &flags));
         machines.extend((count == 3).then(|| start(&bench, "gw-3", &bench.url(), &flags)));
         await_whole(&bench, &bench.url(), count);

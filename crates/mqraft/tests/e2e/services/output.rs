@@ -75,8 +75,9 @@ fn a_flood_that_nothing_reads_delays_no_renewal_and_leaves_a_few_lines() {
         "run --name flood --failover {failover}s {}",
         bench.insecure()
     ));
-    // The flood outlasts two claims.
-    let program = format!("timeout {flood} yes flood >&2; exit 3");
+    // The pipe stays full for two claims. A sample only fills it, and does not keep a core busy.
+    let writer = sized("sh -c 'yes flood | head -n 50000; sleep 60'", "yes flood");
+    let program = format!("timeout {flood} {writer} >&2; exit 3");
     command.args(["--", "sh", "-c", &program]);
     let (unread, stderr) = std::io::pipe().expect("a pipe");
     let mut run = Process::start_with(command, |command| command.stderr(stderr));

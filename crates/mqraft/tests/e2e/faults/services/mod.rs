@@ -6,7 +6,7 @@
 //!  gw-3: the same ─────────────────────────────────────────────── cable ──┘
 //! ```
 //!
-//! The machines use `--failover 2s`, or 6 s in a sample. No service may run twice, and each must recover whenever there
+//! The machines use `--failover 2s`, or 12 s in a sample. No service may run twice, and each must recover whenever there
 //! is a majority and a fit machine. The seed chooses the faults, but which machine they hit also
 //! depends on where the services run.
 

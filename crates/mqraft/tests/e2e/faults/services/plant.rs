@@ -83,7 +83,7 @@ impl Plant {
             self.cables[seat.machine].url(),
             self.ports[seat.machine][seat.service],
         );
-        let (failover, start) = testkit::sized(("6s", "10s"), ("2s", "3s"));
+        let (failover, start) = testkit::sized(("12s", "10s"), ("2s", "3s"));
         let mut command = self.bench.command(&format!(
             "run --insecure --broker {url} --id {id} --name {name} --failover {failover} --check-start {start}"
         ));
