@@ -89,6 +89,10 @@ fn main() -> ExitCode {
         product::client(url, frames, clients, millis);
         return ExitCode::SUCCESS;
     }
+    if let ["latencies", url, frames, commits] = words.as_slice() {
+        product::print_latencies(url, frames, commits.parse().expect("a number"));
+        return ExitCode::SUCCESS;
+    }
     // `cargo test --benches` runs this too; it then only shows that it compiles.
     if !words.contains(&"--bench") || !testkit::mosquitto_or_skip() {
         return ExitCode::SUCCESS;

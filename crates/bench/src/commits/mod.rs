@@ -27,9 +27,10 @@ struct Contender {
 /// A column that a contender has none of is empty.
 #[derive(Clone, Default)]
 struct Round {
-    /// p50 and p99 at the leader, and at a follower.
+    /// p50 and p99 of a caller in the leader's process, in a follower's, and in a process of its own.
     leader: Option<[Duration; 2]>,
     follower: Option<[Duration; 2]>,
+    client: Option<[Duration; 2]>,
     /// Writes a second of clients in the leader's process, and of clients in processes of their own.
     inside: Option<[f64; 2]>,
     outside: Option<[f64; 2]>,
@@ -113,6 +114,7 @@ fn of_floor(broker: SocketAddr, dir: &Path) -> Round {
         follower: Some(percentiles(floor::latency_at_follower(
             broker, dir, COMMITS,
         ))),
+        client: None,
         inside: Some(rates),
         outside: None,
     }
@@ -123,10 +125,14 @@ fn of_product(url: &str, voters: usize, frames: Frames) -> Round {
     let cluster = Cluster::start(url, dir.path(), voters, frames);
     cluster.commit_latency(WARM_UP);
     cluster.latency_at_follower(WARM_UP);
+    let from_outside = cluster
+        .latency_from_outside(WARM_UP + COMMITS)
+        .split_off(WARM_UP);
     let outside = |clients| cluster.throughput_from_outside(clients, STREAM);
     Round {
         leader: Some(percentiles(cluster.commit_latency(COMMITS))),
         follower: Some(percentiles(cluster.latency_at_follower(COMMITS))),
+        client: Some(percentiles(from_outside)),
         inside: Some(CLIENTS.map(|clients| cluster.throughput(clients, STREAM))),
         outside: Some(CLIENTS.map(outside)),
     }
@@ -140,8 +146,9 @@ fn of_peer<C: Connection>(
     let members = start(dir.path())?;
     members.commit_latency(WARM_UP);
     Some(Round {
-        leader: Some(percentiles(members.commit_latency(COMMITS))),
-        follower: Some(percentiles(members.latency_at_follower(COMMITS))),
+        leader: None,
+        follower: None,
+        client: Some(percentiles(members.commit_latency(COMMITS))),
         inside: None,
         outside: Some(CLIENTS.map(|clients| members.throughput(clients, of_one, STREAM))),
     })
@@ -164,9 +171,12 @@ fn print_latency(all: &[Contender]) {
         "follower p50 ms",
         "p99",
         "p50 / floor",
+        "outside p50 ms",
+        "p99",
     ];
     let mut table = Table::new(&head);
     let mut floor: &[Round] = &[];
+    let shown = |seconds: f64| milliseconds(Duration::from_secs_f64(seconds));
     for contender in all.iter().filter(|c| !c.rounds.is_empty()) {
         if contender.name.starts_with("floor") {
             floor = &contender.rounds;
@@ -177,13 +187,14 @@ fn print_latency(all: &[Contender]) {
             let ratios = contender.rounds.iter().zip(floor);
             let ratios = ratios
                 .filter_map(|(ours, floor)| Some(seconds(at(ours), 0)? / seconds(at(floor), 0)?));
-            let shown = |seconds: f64| milliseconds(Duration::from_secs_f64(seconds));
             figures.extend([
                 percentile(0).map_or_else(String::new, shown),
                 percentile(1).map_or_else(String::new, shown),
                 table::median(ratios.collect()).map_or_else(String::new, |r| format!("{r:.2}")),
             ]);
         }
+        let outside = [0, 1].map(|n| median(&contender.rounds, |round| seconds(round.client, n)));
+        figures.extend(outside.map(|time| time.map_or_else(String::new, shown)));
         table.row(&contender.name, figures);
     }
     table.print();

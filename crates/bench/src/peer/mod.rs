@@ -31,7 +31,6 @@ pub(crate) trait Connection: Sized {
 pub(crate) struct Members<C> {
     _processes: Vec<Process>,
     leader: SocketAddr,
-    follower: SocketAddr,
     connection: PhantomData<C>,
 }
 
@@ -42,17 +41,16 @@ impl<C: Connection> Members<C> {
         ports: &[u16],
         mut find: impl FnMut() -> Option<usize>,
     ) -> Members<C> {
-        let at = |n: usize| SocketAddr::from((Ipv4Addr::LOCALHOST, ports[n % ports.len()]));
+        let at = |n: usize| SocketAddr::from((Ipv4Addr::LOCALHOST, ports[n]));
         let mut members = Members {
             _processes: processes,
             leader: at(0),
-            follower: at(1),
             connection: PhantomData,
         };
         let found = testkit::wait_for(PATIENCE, || {
             let leader = find();
             if let Some(leader) = leader {
-                (members.leader, members.follower) = (at(leader), at(leader + 1));
+                members.leader = at(leader);
             }
             leader.is_some()
         });
@@ -63,11 +61,6 @@ impl<C: Connection> Members<C> {
     /// How long each of `commits` puts takes at the leader, one after the other.
     pub(crate) fn commit_latency(&self, commits: usize) -> Vec<Duration> {
         latency::<C>(self.leader, commits)
-    }
-
-    /// The same at another member.
-    pub(crate) fn latency_at_follower(&self, commits: usize) -> Vec<Duration> {
-        latency::<C>(self.follower, commits)
     }
 
     /// Puts a second at the leader with `clients` of them under way at any time, `of_one` of them on

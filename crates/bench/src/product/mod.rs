@@ -105,8 +105,7 @@ impl Cluster {
 
     /// How long each of `commits` puts takes, one after the other.
     pub(crate) fn commit_latency(&self, commits: usize) -> Vec<Duration> {
-        self.runtime
-            .block_on(latencies(self.leader.clone(), commits))
+        self.runtime.block_on(latencies(self.leader.kv(), commits))
     }
 
     /// The times between commits of one client at the leader that puts without pause.
@@ -131,10 +130,27 @@ impl Cluster {
         let follower = &self.followers[0];
         let all = follower
             .runtime
-            .spawn(latencies(follower.node.clone(), commits));
+            .spawn(latencies(follower.node.kv(), commits));
         self.runtime
             .block_on(all)
             .expect("a client that does not panic")
+    }
+
+    /// The same for a client in a process of its own, which reaches the leader through the broker.
+    pub(crate) fn latency_from_outside(&self, commits: usize) -> Vec<Duration> {
+        let mut child = Command::new(std::env::current_exe().expect("this program"));
+        child.args([
+            "latencies",
+            &self.url,
+            self.frames.word(),
+            &commits.to_string(),
+        ]);
+        // The leader runs on this thread, so another one waits for the child.
+        let output = self.runtime.spawn_blocking(move || child.output());
+        let output = self.runtime.block_on(output).expect("no panic");
+        let output = output.expect("a client starts");
+        assert!(output.status.success(), "{output:?}");
+        serde_json::from_slice(&output.stdout).expect("latencies")
     }
 
     /// Runs work on the thread of a node. Node 0 is the leader.
@@ -222,15 +238,10 @@ impl Follower {
 
 /// A process of nothing but clients: prints how many puts a second it made.
 pub(crate) fn client(url: &str, frames: &str, clients: &str, millis: &str) {
-    let both = [Frames::Insecure, Frames::Sealed];
-    let frames = both.into_iter().find(|f| f.word() == frames);
-    let keys = KeyRing::from(frames.expect("how frames go out").keys());
     let number = |word: &str| word.parse::<u64>().expect("a number");
     let (clients, duration) = (number(clients), Duration::from_millis(number(millis)));
     let rate = runtime().block_on(async {
-        let mqtt = Mqtt::new(url).expect("a URL");
-        let client = Client::connect(mqtt, "raft", CLUSTER, keys, PATIENCE).await;
-        let kv = client.expect("a broker").kv();
+        let kv = connect(url, frames).await;
         let first = std::process::id() as usize * 1_000;
         // The first finds the leader, and the others begin when it has.
         stream(kv.clone(), first..first + 1, Duration::from_millis(200)).await;
@@ -241,13 +252,28 @@ pub(crate) fn client(url: &str, frames: &str, clients: &str, millis: &str) {
     println!("{rate}");
 }
 
-async fn latencies(node: RaftNode, commits: usize) -> Vec<Duration> {
+/// A process with one client: prints how long each of its puts took, as JSON.
+pub(crate) fn print_latencies(url: &str, frames: &str, commits: usize) {
+    let all = runtime().block_on(async { latencies(connect(url, frames).await, commits).await });
+    println!("{}", serde_json::json!(all));
+}
+
+async fn connect(url: &str, frames: &str) -> Kv {
+    let both = [Frames::Insecure, Frames::Sealed];
+    let frames = both.into_iter().find(|f| f.word() == frames);
+    let keys = KeyRing::from(frames.expect("`insecure` or `sealed`").keys());
+    let mqtt = Mqtt::new(url).expect("a URL");
+    let client = Client::connect(mqtt, "raft", CLUSTER, keys, PATIENCE).await;
+    client.expect("a broker").kv()
+}
+
+async fn latencies(kv: Kv, commits: usize) -> Vec<Duration> {
     let value = vec![b'x'; VALUE];
     let mut latencies = Vec::with_capacity(commits);
     for number in 0..commits {
         let started = Instant::now();
         let key = format!("key-{}", number % 1_000);
-        node.put(key, value.clone()).await.expect("a commit");
+        kv.put(key, value.clone()).await.expect("a commit");
         latencies.push(started.elapsed());
     }
     latencies
