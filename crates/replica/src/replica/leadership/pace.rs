@@ -121,13 +121,14 @@ impl Replica {
         self.is_starting_lease(agreed) || !(is_operators || self.is_set_timeout(agreed.settings))
     }
 
-    /// Whether the lease is still the value from which this node's timing adapts. That of a test cluster is shorter than
-    /// the default, so by its length alone it would count as an operator's.
+    /// Whether the lease is still the short one with which a test cluster starts. By its length alone, it would count as an
+    /// operator's.
     fn is_starting_lease(&self, agreed: AgreedSettings) -> bool {
         self.options.follows_link
             && self.pace.failover.is_none()
             && agreed.recorded_source.is_none()
             && agreed.settings.lease() == self.options.election_timeout
+            && agreed.settings.lease() < Settings::default().lease()
     }
 
     fn is_set_timeout(&self, settings: Settings) -> bool {
