@@ -77,7 +77,7 @@ macro_rules! settings_table {
                 option expect_voters => |node, count| node.expect_voters(count);
             /// Joins the existing cluster or forms one, without a list: the node with the smallest name forms it,
             /// and up to five nodes get a vote. Nodes that cannot reach each other at their first start may form two
-            /// clusters; to rule that out, use --join or --voters
+            /// clusters; to rule that out, use --voters
             auto: bool { conflicts: &["--voters", "--expect"] }
                 option auto => |node, on| if on { node.auto() } else { node };
             /// Like --auto, but waits for a cluster instead of forming one: for every machine but the first

@@ -187,7 +187,8 @@ impl NodeBuilder {
     /// from one to three and five as nodes join.
     ///
     /// **Nodes that cannot hear each other may create two clusters.** When those meet, one gives way, as
-    /// `docs/operations.md` describes. To rule that out, use [`join`](Self::join) on all nodes but one, or name the
+    /// `docs/operations.md` describes. With [`join`](Self::join) on all nodes but one, that happens only if that one
+    /// loses its data. To rule it out, name the
     /// [`voters`](Self::voters).
     pub fn auto(mut self) -> NodeBuilder {
         self.auto = true;
