@@ -296,7 +296,7 @@ impl Raft {
         following.heard_at = None;
         // Without a committed entry this node cannot win. A new term would only depose a leader that reconnects.
         let may_win = self.log.last().index >= following.leader_commit;
-        self.election.without_pre_vote = may_win && !self.options.rides_out_outages;
+        self.election.without_pre_vote = may_win && !self.rides_out_outages();
         self.election.campaign_at = self.now + self.delay_after_a_will();
         self.reconsider_held_request();
     }

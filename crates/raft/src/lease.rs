@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::configuration::Settings;
+use crate::id::Time;
 use crate::lead::Leadership;
 use crate::lease_source::AgreedSettings;
 use crate::raft::{Lease, Raft, State};
@@ -90,6 +91,14 @@ impl Raft {
             from: leadership.exclusive_from,
             until: confirmed_at + self.lease_claim(),
         })
+    }
+
+    /// When this leader sent the newest round that a quorum has confirmed.
+    pub fn confirmed_at(&self) -> Option<Time> {
+        let State::Leader(leadership) = &self.state else {
+            return None;
+        };
+        self.quorum_round(leadership).map(|(_, at)| at)
     }
 
     /// Whether the lease holds at this moment.

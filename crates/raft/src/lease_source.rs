@@ -26,7 +26,7 @@ const FAILOVER_REMAINDER_MS: u32 = 37;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, minicbor::Encode, minicbor::Decode)]
 #[non_exhaustive]
 pub enum LeaseSource {
-    /// The lease is the default, or a leader has extended it for a slow link.
+    /// The lease is the default, or a leader has extended it for a slow or stalling link.
     #[n(0)]
     Automatic,
     /// A leader has derived it from the voters' failover times.
@@ -87,8 +87,14 @@ impl AgreedSettings {
         self.recorded_source.unwrap_or(inferred)
     }
 
-    /// Returns the round-trip time between voters for which the lease was extended, or zero if it
-    /// was not extended for a slow link.
+    /// Whether a leader has chosen [`Settings::LONG_LEASE`].
+    pub(crate) fn has_long_lease(self) -> bool {
+        self.lease_source() == LeaseSource::Automatic
+            && self.settings.lease() == Settings::LONG_LEASE
+    }
+
+    /// Returns the longest round-trip time between voters that the lease was extended for, or zero if
+    /// it was not extended.
     pub fn round_trip(self) -> Duration {
         let lease = self.settings.lease();
         match self.lease_source() {
@@ -101,6 +107,9 @@ impl AgreedSettings {
 }
 
 impl Settings {
+    /// The automatic lease that outlasts a stall of the link or a restart of the broker.
+    pub const LONG_LEASE: Duration = Duration::from_millis(5 * FITTED_STEP_MS as u64);
+
     /// The longest lease up to `most` that older nodes recognise as following from a failover time.
     pub fn failover_lease(most: Duration) -> Duration {
         let most = u32::try_from(most.as_millis()).unwrap_or(u32::MAX);
@@ -118,6 +127,9 @@ impl Settings {
             true => default,
             false => (needed.next_multiple_of(FITTED_STEP_MS)).max(*FITTED_LEASES_MS.start()),
         };
+        // That length is skipped, because it says nothing about the round trip.
+        let is_reserved = Duration::from_millis(lease_ms.into()) == Settings::LONG_LEASE;
+        let lease_ms = lease_ms + FITTED_STEP_MS * u32::from(is_reserved);
         Settings { lease_ms, ..self }
     }
 

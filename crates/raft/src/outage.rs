@@ -5,12 +5,17 @@
 
 use std::time::Duration;
 
+use crate::configuration::Settings;
 use crate::raft::{Raft, State};
 
 /// The heartbeat interval of a leader that is back from an outage. Its followers reconnect one by one.
 const RECOVERY_HEARTBEAT: Duration = Duration::from_millis(200);
 
 impl Raft {
+    pub(crate) fn rides_out_outages(&self) -> bool {
+        self.options.rides_out_outages || self.settings().has_long_lease()
+    }
+
     /// This node has lost its last session.
     pub(crate) fn on_cut_off(&mut self) {
         let is_pre_candidate = matches!(&self.state, State::Candidate(it) if it.pre_vote);
@@ -22,6 +27,15 @@ impl Raft {
         } else if let Some(heard_at) = self.following.last_heard_at {
             let lease_ends = heard_at + self.lease_claim() + self.ranked_delay();
             self.election.campaign_at = self.election.campaign_at.max(lease_ends);
+        }
+    }
+
+    /// This node has a session again. After a short outage, its leader is probably about to reconnect too.
+    pub(crate) fn on_reconnected(&mut self) {
+        let heard_at = self.following.last_heard_at;
+        if heard_at.is_some_and(|at| self.now < at + Settings::LONG_LEASE) {
+            let earliest = self.now + self.options.reconnect_wait;
+            self.election.campaign_at = self.election.campaign_at.max(earliest);
         }
     }
 

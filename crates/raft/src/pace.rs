@@ -8,7 +8,7 @@
 //! ```
 //!
 //! Every limit is the longer of its configured value and a multiple of these times, so nothing changes on a fast
-//! link. The limits decide when a node gives up waiting, never whether it is exclusive: a claim depends on the lease
+//! link. [`Settings::LONG_LEASE`] lengthens the election timeout alone. The limits decide when a node gives up waiting, never whether it is exclusive: a claim depends on the lease
 //! in the log alone (`lease.rs`), and a measurement can only lead to a proposal to change that.
 
 use std::collections::BTreeMap;
@@ -92,7 +92,8 @@ impl Raft {
             State::Follower => Duration::ZERO,
             State::Candidate(_) | State::Leader(_) => self.slowest_voter(LastThree::latest),
         };
-        configured.max(TIMEOUT_ROUND_TRIPS * self.own_link_time().max(members))
+        let link_time = self.own_link_time().max(members);
+        configured.max(TIMEOUT_ROUND_TRIPS * link_time.max(self.settings().round_trip()))
     }
 
     /// How long a leader goes on without a quorum. While its own probe is under way, a slow link cannot be told from
@@ -191,7 +192,10 @@ impl Raft {
     /// The link time as any member knows it. A message and its answer each pass the broker, and the lease tells what
     /// a leader has measured of links that are slower than this node's.
     fn own_link_time(&self) -> Duration {
-        let agreed = self.settings().round_trip();
+        let agreed = match self.settings() {
+            settings if settings.has_long_lease() => Duration::ZERO,
+            settings => settings.round_trip(),
+        };
         let own = 2 * self.pace.broker.longest();
         // Ranks order the candidates only if all voters wait equally long, so jitter does not count.
         match own > agreed * 4 / 3 {

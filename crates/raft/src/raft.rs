@@ -41,7 +41,10 @@ pub struct Options {
     pub covers_lease: bool,
     /// Whether a node that loses its broker keeps its leader, or its leadership, until the lease has run out. A will then
     /// leads to a pre-vote and not to a new term, because a broker that shuts down publishes the wills of all its clients.
+    /// That is also so under [`Settings::LONG_LEASE`](crate::Settings::LONG_LEASE).
     pub rides_out_outages: bool,
+    /// How long a follower that is back from a short outage waits for its leader before it campaigns. Zero by default.
+    pub reconnect_wait: Duration,
     /// How long a leader stays silent at most. Below half of `election_timeout`, so that one lost
     /// publish deposes no leader; a leader never exceeds two fifths of the lease either.
     pub heartbeat_interval: Duration,
@@ -97,6 +100,7 @@ impl Default for Options {
             follows_lease: false,
             covers_lease: false,
             rides_out_outages: false,
+            reconnect_wait: Duration::ZERO,
             heartbeat_interval: Options::heartbeat_interval(election_timeout),
             rank_delay: Duration::from_millis(20),
             min_probe: Duration::from_millis(3),
@@ -336,6 +340,11 @@ impl Raft {
     /// From now on a leader goes on for at least this long without a quorum. Its lease ends as early as before.
     pub fn set_quorum_patience(&mut self, patience: Duration) {
         self.quorum_patience = patience;
+    }
+
+    /// Changes [`Options::heartbeat_interval`], from the next heartbeat on.
+    pub fn set_heartbeat_interval(&mut self, interval: Duration) {
+        self.options.heartbeat_interval = interval;
     }
 
     /// About how many bytes of entries or snapshot go into one message now.
@@ -663,8 +672,10 @@ impl Raft {
         if before != sessions && !sessions.is_empty() {
             self.announce_sessions();
         }
-        if sessions.is_empty() && !before.is_empty() && self.options.rides_out_outages {
-            self.on_cut_off();
+        match (before.is_empty(), sessions.is_empty()) {
+            (false, true) if self.rides_out_outages() => self.on_cut_off(),
+            (true, false) => self.on_reconnected(),
+            _ => {}
         }
     }
 

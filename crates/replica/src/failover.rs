@@ -30,6 +30,15 @@ const REPEAT: Duration = Duration::from_secs(3);
 /// Where heartbeats are rare, answers are asked for again no sooner than this.
 const RARE_PROBE: Duration = Duration::from_millis(200);
 
+/// The longest lease on a link that stalls, as a percentage of the failover time.
+const LONG_LEASE_PERCENT: u32 = 60;
+
+/// How many round trips to the broker an election may take, with the delays of ranks and with jitter.
+const ELECTION_ROUND_TRIPS: u32 = 10;
+
+/// That round trip is rounded up to this, so that the lease does not change with each measurement.
+const ROUND_TRIP_STEP_MS: u128 = 50;
+
 /// The default MQTT keep-alive. No broker notices a silent client much sooner.
 const LEAST_KEEP_ALIVE: Duration = Duration::from_secs(5);
 
@@ -137,6 +146,16 @@ impl Failover {
         Settings::failover_lease(silence.max(rare * 5 / 2))
     }
 
+    /// Returns the lease for a link that stalls: the longest that leaves time for an election at this round trip.
+    pub(crate) fn long_lease(self, round_trip: Duration) -> Duration {
+        let millis = round_trip.as_millis().next_multiple_of(ROUND_TRIP_STEP_MS);
+        let election = ELECTION_ROUND_TRIPS * Duration::from_millis(millis as u64);
+        let left = self
+            .0
+            .saturating_sub(self.share(Self::ELECTION_PERCENT) + election);
+        Settings::failover_lease(left.min(self.share(LONG_LEASE_PERCENT))).max(self.lease())
+    }
+
     /// How often an idle leader sends a message.
     pub fn heartbeat_interval(self) -> Duration {
         Options::heartbeat_interval(self.lease())
@@ -174,7 +193,7 @@ mod tests {
             let time = Duration::from_millis(millis);
             let failover = Failover::new(time).unwrap();
             let (timeout, heartbeat) = (failover.election_timeout(), failover.heartbeat_interval());
-            let settings = Settings::default().with_lease(failover.lease());
+            let settings = Settings::default().with_lease(failover.long_lease(Duration::ZERO));
             assert!(
                 settings.are_valid() && settings.has_failover_lease(),
                 "{time:?}"

@@ -90,8 +90,8 @@ pub use protocol::wire::{
 };
 pub use replica::{
     Autopilot, Availability, Backlog, Bequest, Config, Effect, Environment, Event, HandOver, Input,
-    LeaderTask, Limit, Part, RecordLease, Replica, Sizes, StartError, StopReason, TaskEnd,
-    TooShort, TransferReason, VoterState, Work, WorkEnd, WorkHistory, WorkRecord, WriteId,
+    LeaderTask, LeaseReason, Limit, Part, RecordLease, Replica, Sizes, StartError, StopReason,
+    TaskEnd, TooShort, TransferReason, VoterState, Work, WorkEnd, WorkHistory, WorkRecord, WriteId,
 };
 pub use service_records::ServiceRecords;
 pub use trouble::{Trouble, Undecided};

@@ -154,6 +154,10 @@ pub(crate) enum Fault {
     Rebuild,
     /// The same during a power cut, after which it starts long before the others.
     RebuildInPowerCut,
+    /// The leader's link, or all links, hold their messages for a second or two.
+    Stall,
+    /// A new node starts on a broker that has lost its retained messages, while all others are cut off.
+    NewNodeAlone,
 }
 
 impl Fault {
@@ -293,7 +297,7 @@ impl Fault {
     ];
 
     /// What goes wrong among nodes that only want a leader.
-    pub(crate) const OF_ELECTIONS: [Fault; 19] = [
+    pub(crate) const OF_ELECTIONS: [Fault; 23] = [
         Fault::Kill,
         Fault::KillHost,
         Fault::Wipe,
@@ -313,6 +317,10 @@ impl Fault {
         Fault::MetricChange,
         Fault::WorkFails,
         Fault::StepDown,
+        Fault::SlowSubscriber,
+        Fault::Stall,
+        Fault::NewNodeAlone,
+        Fault::NewNodeAlone,
     ];
 
     /// The faults of electing nodes that store keys.
@@ -436,6 +444,8 @@ impl Fault {
             Fault::BrokerFlaps => "flapping broker",
             Fault::BrokerLimit => "broker with another packet limit",
             Fault::BridgeCut => "bridge cut",
+            Fault::Stall => "links stall",
+            Fault::NewNodeAlone => "new node, all others cut off",
             Fault::LongAbsence => "machine off for long",
             Fault::BlackoutOfOne => "blackout, one stays off",
             Fault::LongPause => "long pause",
@@ -570,6 +580,8 @@ impl World {
                 let time = self.rng.below(20 * SECOND);
                 self.steps_down(node, time);
             }
+            Fault::Stall => self.stall_links(),
+            Fault::NewNodeAlone => return self.start_new_node_alone(node),
             Fault::Rebuild => self.rebuild(node),
             Fault::RebuildInPowerCut => self.rebuild_in_power_cut(node),
             Fault::UserWrites => self.user_writes(node),

@@ -617,7 +617,7 @@ impl World {
         let has_sites = self.plan.profile.has_sites();
         match told {
             Told::Autopilot(why) => self.trace(host, || format!("autopilot: {why}")),
-            Told::LeaseFitted { lease, .. } | Told::LeaseFollows { lease, .. } => {
+            Told::LeaseChanged { lease, .. } => {
                 self.trace(host, || format!("fits the lease: {lease:?}"));
                 self.happened("lease fitted to the link");
             }
@@ -682,7 +682,7 @@ impl World {
             } => self.hands_over_for_metric(host),
             // Relinquish follows.
             Told::Transfer { .. } | Told::TransferFailed { .. } | Told::NoSuccessor => {}
-            Told::Voter { .. } | Told::Members { .. } => {}
+            Told::Voter { .. } | Told::Members { .. } | Told::LeaseLapsed { .. } => {}
         }
     }
 

@@ -19,6 +19,9 @@ pub(crate) const SERVICE_BOUND: Micros = 10 * SECOND;
 /// is measured every thirty seconds, and a lease is shortened thirty seconds later.
 const PACE_BOUND: Micros = 120 * SECOND;
 
+/// Nodes that only elect a leader keep a long lease for this long after a stall.
+const STALL_MEMORY: Micros = 600 * SECOND;
+
 /// After all has healed, all nodes hold the same state within this.
 pub(crate) const AGREEMENT_BOUND: Micros = 15 * SECOND;
 
@@ -173,10 +176,11 @@ impl World {
     /// The other bounds are for the limits of a fast link, so nodes that have found theirs slow get time to notice.
     pub(crate) fn let_limits_shrink(&mut self) {
         let healed = self.now;
+        let bound = PACE_BOUND + Micros::from(self.plan.profile.elects) * STALL_MEMORY;
         while let Some(name) = self.node_with_longer_limits() {
             assert!(
-                self.now < healed + PACE_BOUND,
-                "{PACE_BOUND} us after all healed {name} still has the time limits of a slow link"
+                self.now < healed + bound,
+                "{bound} us after all healed {name} still has the time limits of a slow link"
             );
             self.run_until(self.now + SECOND);
         }

@@ -308,7 +308,7 @@ impl NodeBuilder {
 
     /// Sets how long a voter waits for a silent leader, from 50 ms to 10 min.
     ///
-    /// The default is 1 s, and grows on a slow link. A value set here is fixed. It also becomes the leader's lease when
+    /// The default is 1 s, and grows on a slow or stalling link. A value set here is fixed. It also becomes the leader's lease when
     /// the cluster is formed, so all voters must use the same value at their first start. At 40 s, an idle cluster
     /// sends almost no messages. See `docs/cli.md`.
     pub fn election_timeout(mut self, timeout: Duration) -> NodeBuilder {

@@ -45,7 +45,8 @@ impl RaftNode {
     /// if the broker, a peer or this machine's default directories show them. [`take_over`](RaftNode::take_over) ends
     /// either wait.
     ///
-    /// Give all nodes the same [`failover`](NodeBuilder::failover) time, or none.
+    /// The first leader comes after about 5 s, because a leader that is cut off may work for that long. Give all nodes
+    /// the same [`failover`](NodeBuilder::failover) time, or none.
     ///
     /// # Defaults
     ///

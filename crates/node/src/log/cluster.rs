@@ -11,11 +11,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raft::{Role, Time};
-use replica::{Event, Limit, TooShort, TransferReason, Trouble, VoterState};
+use replica::{Event, LeaseReason, TransferReason, Trouble, VoterState};
 use tracing::Level;
 
 use super::repeats::Repeats;
-use super::{Fields, Log};
+use super::{Fields, Log, timing};
 
 /// How many election timeouts an election takes at most, as long as a majority is there: two for the timeout
 /// itself, which is drawn from T to 2T, and one for a split vote.
@@ -466,29 +466,24 @@ impl ClusterLog {
                 let message = format!("autopilot: {why}");
                 self.say("autopilot", now, Level::INFO, &message, Fields::default());
             }
-            Event::LeaseFitted { lease, round_trip } => {
-                let message = format!(
-                    "changing the lease to {lease:?}: a round trip between voters takes {} ms",
-                    round_trip.as_millis()
-                );
-                self.say("timing", now, Level::INFO, &message, Fields::default());
-            }
-            Event::LeaseFollows { lease, shortest } => {
-                let why = match shortest {
-                    None => "as the voters' --failover asks".to_owned(),
-                    Some(voter) => format!(
-                        "since {voter} has a shorter --failover than other voters, or none: give all the same"
-                    ),
+            Event::LeaseChanged { lease, reason } => {
+                let level = match reason {
+                    LeaseReason::Stall(_) => Level::WARN,
+                    _ => Level::INFO,
                 };
-                let message = format!("changing the lease to {lease:?}, {why}");
-                self.say("timing", now, Level::INFO, &message, Fields::default());
+                let message = timing::lease_changed(*lease, reason);
+                self.say("timing", now, level, &message, Fields::default());
+            }
+            Event::LeaseLapsed { stall, failover } => {
+                let message = timing::lease_lapsed(*stall, *failover);
+                self.say("timing", now, Level::WARN, &message, Fields::default());
             }
             Event::TooShort(short) => {
                 self.say(
                     "timing",
                     now,
                     Level::WARN,
-                    &too_short(short),
+                    &timing::too_short(short),
                     Fields::default(),
                 );
             }
@@ -572,32 +567,6 @@ fn is_conflict(trouble: &Trouble) -> bool {
             | Trouble::Supersedes { .. }
             | Trouble::Twin { .. }
     )
-}
-
-fn too_short(short: &TooShort) -> String {
-    let TooShort {
-        limit,
-        set,
-        needed,
-        measured,
-    } = short;
-    let round_trip = measured.longest_round_trip.as_millis();
-    match limit {
-        Limit::ElectionTimeout => format!(
-            "--election-timeout {set:?} is too short: a round trip between voters takes {round_trip} ms and a sync \
-                 of the disk {} ms. Use --election-timeout {needed:?}, or leave it out to have it follow them",
-            measured.sync.as_millis()
-        ),
-        Limit::Failover => format!(
-            "--failover {set:?} is too short: a round trip between voters takes {round_trip} ms and a sync of the \
-                 disk {} ms, so a failover takes longer. Use --failover {needed:?} on all machines",
-            measured.sync.as_millis()
-        ),
-        Limit::Lease => format!(
-            "the lease of {set:?} is too short: a round trip between voters takes {round_trip} ms, so is_leader \
-                 does not last. Use `mqraft settings --lease {needed:?}`"
-        ),
-    }
 }
 
 /// A time as people read it: whole seconds, and milliseconds below one.

@@ -10,6 +10,7 @@ pub(crate) mod outage;
 mod pair;
 mod repeats;
 pub(crate) mod stderr;
+mod timing;
 mod tolerance;
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

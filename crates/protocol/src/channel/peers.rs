@@ -113,6 +113,7 @@ struct Process {
     several: bool,
     /// The lease that follows from its failover time.
     lease_ms: Option<u32>,
+    knows_long_lease: bool,
     tiebreaker: Option<u8>,
     /// What it was told last of the packets that reach us, and how many frames ago.
     told: (u32, u32),
@@ -145,6 +146,7 @@ pub(crate) struct Echo {
     pub(crate) several: bool,
     /// The lease that follows from its failover time.
     pub(crate) lease_ms: Option<u32>,
+    pub(crate) knows_long_lease: bool,
     /// The number of its tiebreaker.
     pub(crate) tiebreaker: Option<u8>,
     /// The largest that reaches us, as we said to it.
@@ -299,6 +301,7 @@ impl Peers {
             takes,
             several,
             lease_ms,
+            knows_long_lease,
             tiebreaker,
             told,
         } = echo;
@@ -331,6 +334,7 @@ impl Peers {
             takes: takes.map(|bytes| bytes.max(LEAST_PACKET)),
             several,
             lease_ms,
+            knows_long_lease,
             tiebreaker,
             told: (told, 0),
             is_leaving: false,
@@ -427,6 +431,11 @@ impl Peers {
     /// The lease that the admitted process of `key` asks for; nothing inside where it has no failover time.
     pub fn lease_ms(&self, key: NodeKey) -> Option<Option<u32>> {
         Some(self.peers.get(&key)?.admitted.as_ref()?.lease_ms)
+    }
+
+    /// Whether the admitted process of `key` waits out a long lease before it leads a new cluster.
+    pub fn knows_long_lease(&self, key: NodeKey) -> Option<bool> {
+        Some(self.peers.get(&key)?.admitted.as_ref()?.knows_long_lease)
     }
 
     /// The number of the tiebreaker that the admitted process of `key` has; nothing inside where it has none.

@@ -170,6 +170,9 @@ pub struct Handshake {
     /// Nodes that the sender has direct paths to, while no broker lets the receiver hear them itself.
     #[n(9)]
     pub neighbours: Option<Vec<Neighbour>>,
+    /// The sender waits out [`raft::Settings::LONG_LEASE`] before it leads a new cluster.
+    #[cbor(n(10), with = "raft::codec::unless_default", has_nil)]
+    pub knows_long_lease: bool,
 }
 
 /// Where another node listens for direct connections.

@@ -48,6 +48,7 @@ impl Replica {
     /// The name is free: the node takes part from now on.
     pub(super) fn run(&mut self) {
         self.phase = Phase::Running;
+        self.measure_distance();
         if let Some(formation) = self.lobby.formation().cloned() {
             self.start_consensus(&formation);
         } else {
@@ -177,6 +178,9 @@ impl Replica {
             raft::Effect::Broadcast(_) | raft::Effect::Send { .. } if self.is_silent() => {}
             raft::Effect::Broadcast(_) | raft::Effect::Send { .. } if self.stands_back() => {}
             raft::Effect::Broadcast(message) => {
+                if self.leads() && !self.live.is_empty() {
+                    self.split_brain.on_heartbeat(self.now);
+                }
                 self.endpoint.broadcast(&Body::Consensus(message, None));
             }
             raft::Effect::Send { to, message } => {

@@ -131,6 +131,7 @@ impl Replica {
             self.expect_kept_births();
             self.lobby.listen_anew();
             self.split_brain.on_reconnected(self.now);
+            self.pace.stalls.on_reconnected();
             if let Some(raft) = self.raft.as_ref().filter(|raft| raft.leads()) {
                 self.board.hint.doubtful_until =
                     Some(self.now + raft.configuration().settings.lease());
@@ -230,6 +231,7 @@ impl Replica {
         }
         self.note_signs(&topic, payload, received.as_ref().err());
         if let Err(Refused::Frame(FrameError::ForeignCluster)) = &received {
+            self.note_foreign_broadcast(&topic, payload);
             // Before it has joined, a node cannot tell its own cluster from another.
             if !self.endpoint.has_joined() {
                 return Ok(self.endpoint.check_key(&topic, payload)?);
@@ -386,6 +388,9 @@ impl Replica {
             (Body::StatusRequest, _) => self.answer_status_request(&from, lobby),
             (Body::StaleRead(read), _) => self.answer_stale_read(&from, read, lobby),
             (Body::Status(status, pair, direct_peers, report), _) => {
+                if status.is_leader && !lobby {
+                    self.split_brain.on_exclusive_leader(key);
+                }
                 let facts = NodeFacts {
                     status,
                     pair,

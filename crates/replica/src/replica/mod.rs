@@ -31,6 +31,8 @@ mod status;
 mod survivors;
 mod wall_clock;
 
+use std::time::Duration;
+
 use protocol::channel::endpoint::Endpoint;
 use protocol::channel::keys::{Incarnation, Nonces};
 use protocol::channel::link::Live;
@@ -38,7 +40,7 @@ use protocol::name::{Metric, Name};
 use protocol::state::store::Store;
 use protocol::topic::Topics;
 use protocol::wire::{Body, Holds, from_slice, name};
-use raft::{ClientId, Durable, Lease, NodeKey, Raft, Time};
+use raft::{ClientId, Durable, Lease, NodeKey, Raft, Settings, Time};
 
 use crate::client::requests::Requests;
 use crate::failover::Failover;
@@ -78,7 +80,9 @@ use status::poll::Poll;
 
 pub use identity::founding::Bequest;
 pub use interface::config::{Autopilot, Config, HandOver, StartError};
-pub use interface::event::{Event, Limit, Part, StopReason, TooShort, TransferReason, VoterState};
+pub use interface::event::{
+    Event, LeaseReason, Limit, Part, StopReason, TooShort, TransferReason, VoterState,
+};
 pub use interface::task::{LeaderTask, TaskEnd, Work};
 pub use interface::write_id::WriteId;
 pub use interface::{Backlog, Effect, Environment, Input};
@@ -267,6 +271,8 @@ impl Replica {
         // A pre-vote after a will delays writes by a round trip, which only a plain node with the default lease notices.
         let is_patient = options.election_timeout > raft::Options::default().election_timeout;
         let rides_out_outages = refound || failover.is_some() || is_patient;
+        let set_lease = failover.map_or(settings.lease(), |it| it.long_lease(Duration::ZERO));
+        let longest_lease = Settings::LONG_LEASE.max(set_lease);
         let mut replica = Replica {
             endpoint,
             lobby: Lobby::new(name, key, plan, settings, witness, holds).refounding(refound),
@@ -279,6 +285,8 @@ impl Replica {
             options: raft::Options {
                 covers_lease: refound || options.covers_lease,
                 rides_out_outages,
+                // Any other node would have to listen for the longest lease before it leads.
+                reconnect_wait: u32::from(refound) * Settings::default().lease(),
                 ..options
             },
             phase: Phase::Waiting,
@@ -298,7 +306,7 @@ impl Replica {
             effects: Vec::new(),
             name_probe: NameProbe::new(now),
             duplicates: Duplicates::default(),
-            split_brain: SplitBrain::new(refound, failover),
+            split_brain: SplitBrain::new(refound, longest_lease),
             log_summary: SummaryCache::default(),
             membership: Membership::new(),
             autopilot: AutopilotState::new(autopilot),
@@ -479,6 +487,7 @@ impl Replica {
         self.look_for_workers();
         self.consider_hand_over();
         self.consult_autopilot();
+        self.watch_for_stalls();
         self.follow_pace();
         self.check_leaving();
     }

@@ -4,8 +4,8 @@ use bytes::Bytes;
 use protocol::channel::keys::{Incarnation, Nonces};
 use protocol::name::Name;
 use protocol::topic::Topic;
-use protocol::wire::Write;
-use raft::message::Body;
+use protocol::wire::{Body, Write};
+use raft::message::Body as Consensus;
 use raft::{Message, NodeKey};
 
 use crate::pair::{Pair, PairEvent};
@@ -35,7 +35,7 @@ macro_rules! situation {
             presence: &$node.presence,
             agreed: &$node.roll_call.agreed,
             is_led: $node.is_led(),
-            leads_since: $node.consensus.leads_since,
+            has_older_release: $node.pace.older_release.is_some(),
             leaderless_since: $node.duplicates.leaderless_since,
             applied_term: $node.consensus.applied_term,
             queued_proposals: $node.consensus.proposals.len() as u64,
@@ -80,6 +80,11 @@ impl Replica {
         match action {
             Action::Ask(name, key) => self.send_hello(&name, key, true),
             Action::Notify(name, key) => self.send_hello(&name, key, false),
+            Action::AskStatus(key) => {
+                if let Some(name) = self.name_of(key) {
+                    self.endpoint.send(&name, &Body::StatusRequest);
+                }
+            }
             Action::Probe => self.probe(),
             Action::Consensus(input) => self.consensus(input),
             Action::Propose(write) => {
@@ -106,11 +111,31 @@ impl Replica {
         process: (NodeKey, Incarnation),
         message: Message,
     ) {
-        let is_of_leader = matches!(message.body, Body::Append(_) | Body::SnapshotChunk(_));
+        let is_of_leader = matches!(
+            message.body,
+            Consensus::Append(_) | Consensus::SnapshotChunk(_)
+        );
+        if let Consensus::TimeoutNow(request) = &message.body
+            && request.released.is_some()
+            && request.clock <= self.now
+            && self.leader().as_ref() == Some(from)
+        {
+            self.split_brain.on_lease_released(request.clock);
+        }
         self.with_split_brain(|split, node, _| split.on_consensus(node, from, process, message));
         // The question is about the log as consensus has left it.
         if is_of_leader {
             self.with_split_brain(|split, node, _| split.ask_about_history(node, from, process.0));
+        }
+    }
+
+    /// Checks each broadcast of another cluster, since any of them may have renewed a lease.
+    pub(super) fn note_foreign_broadcast(&mut self, topic: &Topic, payload: &Bytes) {
+        if self.split_brain.refounds()
+            && matches!(topic, Topic::Broadcast { .. })
+            && let Some((_, sender)) = self.endpoint.foreign_sender(topic, payload)
+        {
+            self.split_brain.on_foreign_broadcast(sender, self.now);
         }
     }
 

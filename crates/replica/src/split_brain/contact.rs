@@ -1,120 +1,177 @@
-//! Keeps the leaders of two clusters apart where nodes may found a new cluster at any time (`refound.rs`).
+//! Keeps the leaders of two clusters apart where nodes may create a new cluster at any time (`refound.rs`).
 //!
 //! Raft's lease excludes only leaders of the same cluster, and a sole voter needs no answer for it. Two clusters exclude
-//! each other by a handshake (`handshake.rs`), but only while both reach the broker. These two rules cover the rest:
+//! each other by a handshake (`handshake.rs`), but only while both reach the broker. These rules cover the rest, where X
+//! is the *longest lease*:
 //!
-//! - A lease counts from the leader's last *contact*: an answer of a quorum, or its own probe coming back from the broker.
-//! - After a time without contact, a node waits out one lease, as a new leader does.
+//! 1. A lease ends at most X after a heartbeat that is known to have passed the broker.
+//! 2. A node starts to lead only after it has listened for X in one session, has heard no other cluster meanwhile, and
+//!    has had no sign of lost messages.
+//! 3. It continues without listening again if each heartbeat is confirmed within X of the one before.
 //!
 //! ```text
-//! a   ── contact ──✕ ── its lease ends ──│
-//! b                  │── in contact for one lease ──│── may lead
+//! a   ── heartbeat ──✕ ── its lease ends ──│
+//! b                    │── listens for X ───│── may lead
 //! ```
 //!
-//! If `a` were still in contact while `b` waits, the two would hear each other. The rules assume one broker process, and
-//! that all nodes are configured with the same lease.
+//! X does not depend on the cluster's current lease, so a new node needs no knowledge of its predecessor. The rules
+//! assume one broker process. `docs/internals/split-brain.md` has the full argument.
 
+use std::collections::VecDeque;
 use std::time::Duration;
 
-use raft::{Lease, Raft, Settings, Time};
+use raft::{Lease, NodeKey, Raft, Settings, Time};
 
-use super::SplitBrain;
 use super::situation::Situation;
-use crate::failover::Failover;
+use super::{Action, SplitBrain};
 
-/// How long a session must have lasted before a contact counts, so that another cluster has had time to be heard.
-const LISTEN: Duration = Duration::from_millis(500);
+/// Broadcasts that follow each other more closely than this count as one heartbeat.
+const HEARTBEAT_RESOLUTION: Duration = Duration::from_millis(5);
 
-/// The round trips to the broker that two clusters need to notice each other.
-const MEETING_ROUND_TRIPS: u32 = 8;
+/// The interval of probes while a node listens.
+const LISTENING_PROBES: Duration = Duration::from_millis(400);
 
 #[derive(Default)]
 pub(super) struct Contact {
-    /// The wait for the lease that this node's failover time asks for. A new cluster starts with a shorter lease.
-    configured_wait: Duration,
-    connected_at: Time,
-    probed_at: Time,
-    /// When the newest probe that came back was sent.
-    echoed: Option<Time>,
-    /// The newest contact of any kind.
-    latest: Option<Time>,
-    /// The start of the present series of contacts, each of which came within a lease of the one before.
-    since: Option<Time>,
-    /// The newest contact of that series that a lease may count from.
+    /// X: the longest lease that a node with this configuration holds.
+    longest_lease: Duration,
+    session: Session,
+    /// How many sessions this node has had.
+    sessions: u32,
+    /// The newest heartbeat that a lease may count from.
     confirmed: Option<Time>,
+    /// Another cluster was met, and has not given way to this node.
+    is_opposed: bool,
+    probed_at: Time,
+}
+
+/// What is known of the current session with the broker.
+#[derive(Default)]
+struct Session {
+    started_at: Time,
+    /// Since when no other cluster has been heard. `None` once this cluster's leader has ruled one out.
+    quiet_since: Option<Time>,
+    /// This node has received all that the broker forwarded before this time.
+    heard_until: Option<Time>,
+    /// When this node last knew a leader or got a probe back.
+    alive_at: Time,
+    /// The heartbeats that are not yet known to have passed the broker, oldest first.
+    heartbeats: VecDeque<Time>,
+    /// The newest heartbeat that has passed it.
+    passed: Option<Time>,
+    /// The leader that was asked whether it is exclusive.
+    asked: Option<NodeKey>,
 }
 
 impl Contact {
-    pub(super) fn new(failover: Option<Failover>) -> Contact {
-        let wait = |failover: Failover| {
-            Settings::default()
-                .with_lease(failover.lease())
-                .lease_wait()
-        };
+    pub(super) fn new(longest_lease: Duration) -> Contact {
         Contact {
-            configured_wait: failover.map_or(Duration::ZERO, wait),
+            longest_lease,
             ..Contact::default()
         }
     }
 
     pub(super) fn on_reconnected(&mut self, now: Time) {
-        self.connected_at = now;
+        self.sessions = self.sessions.saturating_add(1);
+        self.session = Session {
+            started_at: now,
+            quiet_since: Some(now),
+            alive_at: now,
+            ..Session::default()
+        };
     }
 
-    fn update(&mut self, node: &Situation<'_>, is_outranked: bool) {
-        let has_lapsed = self.latest.is_some_and(|at| node.now >= at + lease(node));
-        // The leader of the other cluster may use up its lease after we last hear of it.
-        if has_lapsed || is_outranked {
-            (self.since, self.confirmed) = (None, None);
+    /// The leader of another cluster may have renewed its lease just now.
+    fn give_way(&mut self, now: Time) {
+        (self.confirmed, self.session.quiet_since) = (None, Some(now));
+    }
+
+    fn update(&mut self, node: &Situation<'_>) {
+        // An older release that creates a cluster listens only for the length of its own lease.
+        let longest_gap = match node.has_older_release {
+            true => self.lease(node),
+            false => self.longest_lease,
+        };
+        self.confirmed.take_if(|at| node.now >= *at + longest_gap);
+
+        // A broker may drop messages for a client that does not read, so a long silence proves nothing.
+        let session = &mut self.session;
+        if node.now >= session.alive_at + self.longest_lease {
+            session.quiet_since = Some(node.now);
         }
-        let with_members = node.raft.and_then(Raft::contact_at);
-        let contact = self
-            .echoed
-            .max(with_members.filter(|_| !node.votes_alone()));
-        if contact > self.latest {
-            self.latest = contact;
-            self.since.get_or_insert(node.now);
+        let with_others = node.raft.filter(|_| !node.votes_alone());
+        let heard_until = session
+            .heard_until
+            .max(with_others.and_then(Raft::confirmed_at));
+        session.heard_until = heard_until;
+        let alive_at = heard_until.max(with_others.and_then(Raft::contact_at));
+        session.alive_at = session.alive_at.max(alive_at.unwrap_or_default());
+
+        let listens_until = self.listens_until(node);
+        let session = &mut self.session;
+        let heartbeats = &mut session.heartbeats;
+        while let Some(at) = heartbeats.pop_front_if(|at| Some(*at) <= heard_until) {
+            session.passed = Some(at);
         }
-        if self
-            .counts_from(node)
-            .is_some_and(|at| self.latest >= Some(at))
-        {
-            self.confirmed = self.latest;
+        if self.confirmed.is_some() || heard_until >= listens_until {
+            let passed = session.passed.filter(|at| node.now < *at + longest_gap);
+            self.confirmed = self.confirmed.max(passed);
         }
     }
 
-    /// The earliest contact that a lease may count from.
-    fn counts_from(&self, node: &Situation<'_>) -> Option<Time> {
-        let since = self.since?;
-        let meeting = lease(node).min(MEETING_ROUND_TRIPS * round_trip(node));
-        let listened = self.connected_at + LISTEN.max(meeting);
-        // A leader releases its lease only if it was exclusive, so its successor has nothing to wait for.
-        let lease_in_raft = node.raft.and_then(Raft::lease);
-        let was_released = lease_in_raft.is_some_and(|it| it.from <= node.leads_since);
-        if self.confirmed.is_some() || (was_released && since <= node.leads_since) {
-            return Some(listened);
-        }
-        let waited = since + settings(node).lease_wait().max(self.configured_wait) + meeting;
-        Some(waited.max(listened))
+    /// When the lease of any leader that this node has not heard is over.
+    fn listens_until(&self, node: &Situation<'_>) -> Option<Time> {
+        let wait = settings(node).with_lease(self.longest_lease).lease_wait();
+        Some(self.session.quiet_since? + wait)
     }
 
-    /// When a leader next needs a probe: to end its wait on time, and regularly if no other voter answers it.
+    fn lease(&self, node: &Situation<'_>) -> Duration {
+        settings(node).lease().min(self.longest_lease)
+    }
+
     fn probe_at(&self, node: &Situation<'_>) -> Option<Time> {
-        if !(node.leads() && node.is_running && node.is_connected) {
+        if !(node.is_running && node.is_connected) {
             return None;
         }
-        let mut retry_at = self.probed_at + lease(node) / 8;
-        if self.echoed < Some(self.probed_at) {
-            retry_at = retry_at.max(self.probed_at + 2 * round_trip(node));
-        }
-        let awaited = self.counts_from(node).filter(|at| self.latest < Some(*at));
-        let awaited = awaited.map(|at| if self.probed_at < at { at } else { retry_at });
-        let interval = raft::Options::heartbeat_interval(lease(node));
-        let renewal = self
-            .latest
-            .map_or(retry_at, |at| retry_at.max(at + interval));
-        let renewal = node.votes_alone().then_some(renewal);
-        awaited.into_iter().chain(renewal).min()
+        let due = [self.listening_probe_at(node), self.renewal_probe_at(node)];
+        // The first heartbeat of a session follows that session's first probe, and so needs a later one.
+        let earliest = self.session.started_at + HEARTBEAT_RESOLUTION;
+        due.into_iter().flatten().min().map(|at| at.max(earliest))
+    }
+
+    /// A node that may soon lead probes while it listens, to notice lost messages, and once more when its wait ends.
+    fn listening_probe_at(&self, node: &Situation<'_>) -> Option<Time> {
+        let may_lead =
+            node.leads() || node.raft.is_none() || (!node.is_led && node.is_voter(node.key));
+        let ends_at = self
+            .listens_until(node)
+            .filter(|_| may_lead && self.confirmed.is_none());
+        let ends_at = ends_at.filter(|at| self.session.heard_until < Some(*at))?;
+        let next = self.probed_at + LISTENING_PROBES.max(round_trip(node) / 2);
+        Some(if self.probed_at < ends_at {
+            next.min(ends_at)
+        } else {
+            next
+        })
+    }
+
+    /// No other voter answers a sole voter's heartbeats, so it sends a probe after each.
+    fn renewal_probe_at(&self, node: &Situation<'_>) -> Option<Time> {
+        let raft = node
+            .raft
+            .filter(|raft| raft.leads() && node.votes_alone())?;
+        let heartbeat = *self.session.heartbeats.back()?;
+        let gap = raft.heartbeat_interval().max(round_trip(node)) / 2;
+        (heartbeat > self.probed_at).then(|| heartbeat.max(self.probed_at + gap))
+    }
+
+    /// The leader to ask whether it is exclusive, which spares a new member the wait. In a later session, the answer
+    /// could be an old one.
+    fn leader_to_ask(&self, node: &Situation<'_>) -> Option<NodeKey> {
+        let is_waiting = self.listens_until(node).is_some_and(|at| node.now < at);
+        let asks = is_waiting && self.sessions == 1 && node.is_member(node.key) && !node.leads();
+        let leader = node.raft?.leader().filter(|_| asks);
+        leader.filter(|key| self.session.asked != Some(*key))
     }
 }
 
@@ -123,37 +180,106 @@ fn settings(node: &Situation<'_>) -> Settings {
     settings.unwrap_or_default()
 }
 
-fn lease(node: &Situation<'_>) -> Duration {
-    settings(node).lease()
-}
-
 fn round_trip(node: &Situation<'_>) -> Duration {
-    node.raft.map_or(Duration::ZERO, Raft::broker_round_trip)
+    node.raft
+        .map_or(node.first_link_time / 2, Raft::broker_round_trip)
 }
 
 impl SplitBrain {
-    /// A probe that was sent at `sent_at` has come back.
-    pub(crate) fn on_echo(&mut self, sent_at: Time) {
-        if let Some(contact) = &mut self.contact {
-            contact.echoed = contact.echoed.max(Some(sent_at));
-        }
-    }
-
-    /// Records the newest contact, and sends a probe if one is due.
-    pub(crate) fn keep_contact(&mut self, node: &Situation<'_>) {
-        let is_outranked = self.senior().is_some();
+    /// This node has sent a broadcast of consensus, which the nodes of other clusters hear too.
+    pub(crate) fn on_heartbeat(&mut self, now: Time) {
         let Some(contact) = &mut self.contact else {
             return;
         };
-        contact.update(node, is_outranked);
+        let heartbeats = &mut contact.session.heartbeats;
+        heartbeats.pop_front_if(|at| now >= *at + contact.longest_lease);
+        if (heartbeats.back()).is_none_or(|at| now >= *at + HEARTBEAT_RESOLUTION) {
+            heartbeats.push_back(now);
+        }
+    }
+
+    /// A probe that was sent at `sent_at` has come back.
+    pub(crate) fn on_echo(&mut self, sent_at: Time) {
+        if let Some(Contact { session, .. }) = &mut self.contact
+            && sent_at > session.started_at
+        {
+            session.heard_until = session.heard_until.max(Some(sent_at));
+        }
+    }
+
+    /// A probe has not come back, although a later one has. Another cluster's heartbeats may have been lost with it.
+    pub(crate) fn on_probe_lost(&mut self, sent_at: Time, now: Time) {
+        if let Some(Contact { session, .. }) = &mut self.contact
+            && sent_at >= session.started_at
+        {
+            session.quiet_since = Some(now);
+        }
+    }
+
+    /// A node of another cluster has sent a broadcast. If that node was met in this session, the handshake decides.
+    pub(crate) fn on_foreign_broadcast(&mut self, sender: NodeKey, now: Time) {
+        if let Some(Contact { session, .. }) = &mut self.contact
+            && self.others.met_at(sender) < Some(session.started_at)
+        {
+            session.quiet_since = Some(now);
+        }
+    }
+
+    /// A leader of this cluster has released its lease, after it received a message that this node sent at `since`.
+    pub(crate) fn on_lease_released(&mut self, since: Time) {
+        if let Some(Contact { session, .. }) = &mut self.contact {
+            session.quiet_since.take_if(|_| since >= session.started_at);
+        }
+    }
+
+    /// A node says that it is the exclusive leader.
+    pub(crate) fn on_exclusive_leader(&mut self, leader: NodeKey) {
+        if let Some(Contact { session, .. }) = &mut self.contact
+            && session.asked == Some(leader)
+        {
+            session.quiet_since = None;
+        }
+    }
+
+    /// Records the newest confirmed heartbeat, and sends a probe or a question if one is due.
+    pub(crate) fn keep_contact(&mut self, node: &Situation<'_>) {
+        if self.contact.is_none() {
+            return;
+        }
+        let (has_others, is_outranked) = (self.has_foreign_nodes(), self.senior().is_some());
+        let is_opposed = has_others && !self.is_unopposed(node);
+        let Some(contact) = &mut self.contact else {
+            return;
+        };
+        // A cluster that has vanished without giving way may still use up its lease.
+        let was_opposed = std::mem::replace(&mut contact.is_opposed, is_opposed);
+        if is_outranked || (was_opposed && !has_others) {
+            contact.give_way(node.now);
+        }
+        contact.update(node);
+        if let Some(leader) = contact.leader_to_ask(node) {
+            contact.session.asked = Some(leader);
+            self.actions.push(Action::AskStatus(leader));
+        }
         if contact.probe_at(node).is_some_and(|at| node.now >= at) {
             contact.probed_at = node.now;
-            self.act(super::Action::Probe);
+            self.act(Action::Probe);
         }
     }
 
     pub(super) fn contact_deadline(&self, node: &Situation<'_>) -> Option<Time> {
         self.contact.as_ref()?.probe_at(node)
+    }
+
+    /// How long a node that creates a cluster listens before it leads.
+    pub(super) fn founding_wait(&self) -> Duration {
+        let contact = self.contact.as_ref();
+        contact.map_or(Duration::ZERO, |contact| contact.longest_lease)
+    }
+
+    /// The newest heartbeat of this session that has passed the broker.
+    pub(crate) fn passed_heartbeat(&self) -> Option<Time> {
+        self.contact.as_ref()?.session.passed
     }
 
     /// Whether the leader of another cluster may still hold a lease.
@@ -162,12 +288,12 @@ impl SplitBrain {
         contact.is_some_and(|contact| contact.confirmed.is_none())
     }
 
-    /// Ends a lease no later than one lease after the last confirmed contact.
+    /// Ends a lease no later than one lease after the last confirmed heartbeat.
     pub(crate) fn limit_lease(&self, node: &Situation<'_>, granted: Lease) -> Option<Lease> {
         let Some(contact) = &self.contact else {
             return Some(granted);
         };
-        let until = granted.until.min(contact.confirmed? + lease(node));
+        let until = granted.until.min(contact.confirmed? + contact.lease(node));
         Some(Lease { until, ..granted })
     }
 }

@@ -35,11 +35,12 @@ mod retire;
 mod situation;
 mod summary;
 
+use std::time::Duration;
+
 use protocol::name::Name;
 use protocol::wire::Write;
 use raft::{NodeKey, Time};
 
-use crate::failover::Failover;
 use crate::pair::Loss;
 use crate::trouble::Trouble;
 use contact::Contact;
@@ -58,6 +59,8 @@ pub(crate) enum Action {
     Ask(Name, NodeKey),
     /// Send it one that wants none.
     Notify(Name, NodeKey),
+    /// Ask this node for its status.
+    AskStatus(NodeKey),
     /// Send a probe to the broker and back.
     Probe,
     Consensus(raft::Input),
@@ -90,9 +93,9 @@ pub(crate) struct SplitBrain {
 }
 
 impl SplitBrain {
-    pub(crate) fn new(refounds: bool, failover: Option<Failover>) -> SplitBrain {
+    pub(crate) fn new(refounds: bool, longest_lease: Duration) -> SplitBrain {
         SplitBrain {
-            contact: refounds.then(|| Contact::new(failover)),
+            contact: refounds.then(|| Contact::new(longest_lease)),
             refounding: Refounding::new(refounds),
             ..SplitBrain::default()
         }

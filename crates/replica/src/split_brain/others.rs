@@ -91,6 +91,8 @@ enum Inquiry {
 
 /// A node has said itself that it is of another cluster.
 struct Contact {
+    /// When it last said so.
+    met_at: Time,
     ask_at: Time,
     gone_at: Time,
     state: ForeignClusterState,
@@ -170,6 +172,10 @@ impl Others {
 
     pub(super) fn state(&self, key: NodeKey) -> Option<&ForeignClusterState> {
         Some(&self.nodes.get(&key)?.contact.as_ref()?.state)
+    }
+
+    pub(super) fn met_at(&self, key: NodeKey) -> Option<Time> {
+        Some(self.nodes.get(&key)?.contact.as_ref()?.met_at)
     }
 
     pub(super) fn is_fork(&self, key: NodeKey, incarnation: Incarnation) -> bool {
@@ -266,6 +272,7 @@ impl Others {
         let before = self.contact(key);
         let before = before.filter(|before| before.state.incarnation == state.incarnation);
         let contact = Contact {
+            met_at: now,
             ask_at: now + ASK_INTERVAL,
             gone_at: now + SILENT,
             announced: before.and_then(|before| before.announced),

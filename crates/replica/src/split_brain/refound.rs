@@ -20,11 +20,11 @@ use super::situation::Situation;
 use super::{Action, SplitBrain};
 use crate::presence::{Claim, MAX_NODES, Standing};
 
-/// How long the other voters have to answer in a new session. They try to connect every second.
+/// How long the other voters have to answer after this node has lost its session. They try to connect every second.
 const RECONNECT_TIME: Duration = Duration::from_secs(5);
 
 /// How long a majority has to restart, counting the lease that the founder of the new cluster waits out.
-const RESTART_TIME: Duration = Duration::from_secs(6);
+const RESTART_TIME: Duration = Duration::from_secs(7);
 
 /// The part of that time which is left however long the lease is.
 const MIN_RESTART_TIME: Duration = Duration::from_secs(1);
@@ -43,7 +43,9 @@ pub(super) struct Refounding {
     pub(super) is_on: bool,
     /// The births of this session that no will has ended.
     births: BTreeMap<Name, Birth>,
-    connected_at: Time,
+    /// When this node's first session began, and its newest one if there were several.
+    started_at: Option<Time>,
+    reconnected_at: Option<Time>,
     /// The last contact with a leader, or as leader with a quorum.
     contact_at: Time,
     majority_lost_at: Option<Time>,
@@ -69,7 +71,10 @@ impl Refounding {
     /// A session begins after a time without any, in which wills may have been missed.
     pub(super) fn on_reconnected(&mut self, now: Time) {
         self.births.clear();
-        self.connected_at = now;
+        match self.started_at {
+            None => self.started_at = Some(now),
+            Some(_) => self.reconnected_at = Some(now),
+        }
     }
 
     /// Takes the status of another node, whose tag verified.
@@ -203,18 +208,29 @@ impl SplitBrain {
 
     /// The wait counts from the last contact, since the will of a frozen voter comes many seconds later.
     fn refounding_time(&self, node: &Situation<'_>, majority_lost_at: Time) -> Time {
-        let new_lease = node.election_timeout;
+        let new_lease = self.founding_wait();
         let configuration = node.raft.map(Raft::configuration);
         let old_lease = configuration.map_or(new_lease, |known| known.settings.lease());
         let restart = RESTART_TIME.saturating_sub(new_lease).max(MIN_RESTART_TIME);
-        let restarted = self.refounding.contact_at + node.time_limit(restart, WAIT_COMMITS);
-        let reconnected =
-            self.refounding.connected_at + node.time_limit(RECONNECT_TIME, WAIT_COMMITS);
+        let Refounding {
+            contact_at,
+            started_at,
+            reconnected_at,
+            ..
+        } = self.refounding;
+        let since = contact_at.max(started_at.unwrap_or_default());
+        let restarted = since + node.time_limit(restart, WAIT_COMMITS);
+        let reconnected = reconnected_at.map_or(restarted, |at| {
+            at + node.time_limit(RECONNECT_TIME, WAIT_COMMITS)
+        });
         let lease_ended = majority_lost_at + old_lease.saturating_sub(new_lease);
         // Where another cluster already has a leader, reviving this one would only interrupt it.
         let waited = match self.others.leaders().next() {
             Some(_) => majority_lost_at + node.time_limit(BESIDE_A_LEADER, WAIT_COMMITS),
-            None => restarted.max(reconnected),
+            // A broker that shuts down publishes the wills just before it ends this node's session.
+            None => restarted
+                .max(reconnected)
+                .max(majority_lost_at + MIN_RESTART_TIME),
         };
         waited.max(lease_ended)
     }

@@ -17,6 +17,8 @@ pub(super) struct Delays {
     pub(super) round_trips: BTreeMap<String, Duration>,
     /// The time of a write with its sync, by node.
     pub(super) syncs: BTreeMap<String, Duration>,
+    /// Until when a node's link holds all messages back, in both directions.
+    pub(super) stalled_until: BTreeMap<String, Time>,
     under_way: BTreeMap<(Time, u64), (Name, Input)>,
     /// The last arrival for each sender and receiver: neither a connection nor a disk reorders.
     last: BTreeMap<(String, Name), Time>,
@@ -34,6 +36,9 @@ impl Delays {
     }
 
     pub(super) fn send(&mut self, topic: &str, to: &Name, input: Input, at: Time) {
+        let ends = [sender(topic), to.as_str()].map(|node| self.stalled_until.get(node));
+        let stalls = ends.into_iter().flatten().filter(|_| !topic.is_empty());
+        let at = stalls.copied().fold(at, Time::max);
         let way = (sender(topic).to_owned(), to.clone());
         let last = self.last.entry(way).or_default();
         *last = at.max(*last);

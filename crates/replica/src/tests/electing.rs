@@ -42,13 +42,13 @@ fn set_availability(fleet: &mut Fleet, who: &str, availability: Availability) {
 }
 
 #[test]
-fn the_best_node_leads_within_three_seconds_of_the_start_and_no_other_before_it() {
+fn the_best_node_leads_within_six_seconds_of_the_start_and_no_other_before_it() {
     for count in 1..=5 {
         for best in &NAMES[..count] {
             let mut fleet = Fleet::electing();
             NAMES[..count].iter().for_each(|who| fleet.start(who));
             fleet.set_metric(best, 10.0);
-            assert_eq!(fleet.first_leader(2_300), *best, "of {count}");
+            assert_eq!(fleet.first_leader(5_300), *best, "of {count}");
         }
     }
 }
@@ -58,7 +58,7 @@ fn either_of_two_survives_the_other_from_the_moment_that_one_leads() {
     for (best, other) in [("a", "b"), ("b", "a")] {
         let mut fleet = Fleet::electing();
         start(&mut fleet, &[(best, 10.0), (other, 20.0)]);
-        assert_eq!(fleet.first_leader(3_000), best);
+        assert_eq!(fleet.first_leader(5_300), best);
         fleet.world.kill(best);
         assert_eq!(fleet.first_leader(1_400), other);
     }
@@ -332,7 +332,7 @@ fn the_best_node_leads_again_after_each_long_outage() {
             ["b", "c"]
                 .iter()
                 .for_each(|who| fleet.world.connect(&name(who)));
-            fleet.run(4);
+            fleet.run(7);
             assert_eq!(fleet.leaders().len(), 1);
             fleet.world.deaf_to.clear();
             fleet.world.connect(&name("a"));

@@ -124,7 +124,7 @@ impl Fleet {
         panic!("no leader after {millis} ms: {}", self.describe());
     }
 
-    fn step(&mut self) -> usize {
+    pub(super) fn step(&mut self) -> usize {
         self.world.run(STEP);
         self.assert_one_leader_at_most();
         let mut begun_anew = 0;

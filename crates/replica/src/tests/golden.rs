@@ -233,6 +233,7 @@ fn handshake(challenge: Option<u64>, echo: Option<u64>) -> Body {
         tiebreaker: None,
         addresses: None,
         neighbours: None,
+        knows_long_lease: false,
     })
 }
 
@@ -248,6 +249,7 @@ fn handshake_without_parts() -> Body {
         tiebreaker: None,
         addresses: None,
         neighbours: None,
+        knows_long_lease: false,
     })
 }
 
@@ -263,6 +265,7 @@ fn handshake_with_parts() -> Body {
         tiebreaker: None,
         addresses: None,
         neighbours: None,
+        knows_long_lease: false,
     })
 }
 
@@ -278,6 +281,7 @@ fn handshake_of_this_build() -> Body {
         tiebreaker: None,
         addresses: None,
         neighbours: None,
+        knows_long_lease: false,
     })
 }
 

@@ -292,6 +292,7 @@ fn other_lies() {
             tiebreaker: Some(u8::MAX),
             addresses: Some(vec![String::new(), "[::1]:0".to_owned()]),
             neighbours: Some(Vec::new()),
+            knows_long_lease: true,
         }),
         Body::Several(Vec::new()),
         Body::Several(vec![Value(huge.clone())]),

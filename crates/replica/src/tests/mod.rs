@@ -48,6 +48,7 @@ mod retirement;
 mod room;
 mod rotation;
 mod slow;
+mod stalls;
 mod standby;
 mod steer;
 mod stories;

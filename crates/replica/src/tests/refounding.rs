@@ -17,8 +17,8 @@ fn the_last_of_three_leads_and_the_others_may_come_back() {
         for back in 1..=2 {
             let mut fleet = Fleet::of(&["a", "b", "c"]);
             gone.iter().for_each(|who| fleet.world.kill(who));
-            assert_eq!(fleet.run(4), 0, "they may be restarting");
-            fleet.run(4);
+            assert_eq!(fleet.run(1), 0, "they may be restarting");
+            fleet.run(7);
             assert_eq!(fleet.leaders(), [last]);
             gone[..back].iter().for_each(|who| fleet.world.restart(who));
             fleet.run(45);
@@ -100,8 +100,9 @@ fn a_retained_status_is_no_proof_of_life() {
             true => fleet.world.restart("c"),
             false => reconnect(&mut fleet, "c"),
         }
-        assert_eq!(fleet.run(4), 0, "the others may be reconnecting");
-        fleet.run(4);
+        let waits = if restarts { 1 } else { 4 };
+        assert_eq!(fleet.run(waits), 0, "the others may be reconnecting");
+        fleet.run(7);
         assert_eq!(fleet.leaders(), ["c"], "{persists}, {restarts}");
         assert_eq!(fleet.world.node("c").replica.active_nodes().len(), 1);
     }
@@ -126,7 +127,7 @@ fn the_wait_for_a_frozen_voters_will_counts() {
     fleet.world.vanish("b");
     assert_eq!(fleet.run(8), 0);
     fleet.world.kill("b");
-    fleet.run(3);
+    fleet.run(7);
     assert_eq!(fleet.leaders(), ["c"]);
 }
 

@@ -282,6 +282,16 @@ impl World {
         }
     }
 
+    /// The broker is back, but the running nodes do not reach it.
+    pub(super) fn start_broker_for_new_nodes(&mut self) {
+        (self.is_broker_down, self.is_broker_gone) = (false, false);
+        let cut_off = self
+            .nodes
+            .keys()
+            .map(|who| (who.to_string(), Time(u64::MAX)));
+        self.delays.stalled_until.extend(cut_off);
+    }
+
     pub(super) fn start_broker(&mut self) {
         (self.is_broker_down, self.is_broker_gone) = (false, false);
         for who in Vec::from_iter(self.nodes.keys().cloned()) {

@@ -1,6 +1,6 @@
 //! Nodes with the settings of `RaftNode::elect` on one broker. Any number of them fail, so clusters are founded anew.
 //!
-//! Whatever their clusters, no two nodes are exclusive leaders at once, and tokens grow unless the broker has lost its
+//! Links stall and differ in speed, so leases change. Whatever their clusters and leases, no two nodes are exclusive leaders at once, and tokens grow unless the broker has lost its
 //! retained messages. After all has healed, the best node leads, gives way when its work fails, and rides out an outage.
 
 use std::collections::BTreeMap;
@@ -13,7 +13,7 @@ use replica::{
 use super::SiteEvent;
 use crate::broker::Retained;
 use crate::check::Checker;
-use crate::event::{MS, Micros, SECOND};
+use crate::event::{Event, MS, Micros, SECOND};
 use crate::faults::Fault;
 use crate::plan::{Profile, Strike};
 use crate::rng::Rng;
@@ -159,6 +159,37 @@ impl World {
         {
             self.arrive(host, Input::SetAvailability(availability));
             self.arrive(host, Input::SetInterest(interest));
+        }
+    }
+
+    // Faults.
+
+    pub(crate) fn stall_links(&mut self) {
+        let leader = self.live_leader().filter(|_| self.rng.chance(0.5));
+        let hosts = leader.map_or_else(|| self.voters(), |leader| vec![leader]);
+        let time = self.rng.between(SECOND, 2 * SECOND);
+        self.cut_off_for(&hosts, time, Fault::Stall);
+    }
+
+    /// The new node has no way to learn of the leader or of its lease.
+    pub(crate) fn start_new_node_alone(&mut self, host: usize) -> Option<bool> {
+        let leader = self.live_leader()?;
+        if leader == host || self.brokers.all[0].is_down {
+            return None;
+        }
+        self.cut_off_for(&self.voters(), 10 * SECOND, Fault::NewNodeAlone);
+        self.kill_broker(0, Retained::Lost, 10 * MS);
+        self.rebuild(host);
+        self.heal(host, None);
+        self.hosts[host].links[0].slow = 0;
+        Some(true)
+    }
+
+    fn cut_off_for(&mut self, hosts: &[usize], time: Micros, fault: Fault) {
+        for &host in hosts {
+            self.cut_off(host, true, true, fault.name());
+            self.queue
+                .push(self.now + time, Event::Heal { host, link: None });
         }
     }
 

@@ -328,6 +328,7 @@ impl Endpoint {
                 takes: handshake.takes,
                 several: handshake.several,
                 lease_ms: handshake.lease_ms,
+                knows_long_lease: handshake.knows_long_lease,
                 tiebreaker: handshake.tiebreaker,
                 told: self.takes as u32,
             };

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 
 use super::Endpoint;
-use crate::channel::frame::{Destination, OLDEST, SEAL_TAG, USUAL};
+use crate::channel::frame::{Destination, OLDEST, SEAL_TAG, USUAL, VERSION};
 use crate::channel::parts::{self, ANY_PACKET};
 use crate::name::Name;
 use crate::wire::{Body, Handshake, Value, append_to, to_vec};
@@ -244,6 +244,7 @@ impl Endpoint {
             tiebreaker: self.tiebreaker,
             addresses: self.addresses.clone(),
             neighbours: self.neighbours.clone(),
+            knows_long_lease: self.newest == VERSION,
         })
     }
 

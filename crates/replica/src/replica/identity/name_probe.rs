@@ -120,6 +120,14 @@ impl Replica {
         }
     }
 
+    /// Repeats a probe that took long, unless another is under way.
+    pub(crate) fn measure_distance(&mut self) {
+        let may_probe = self.phase == Phase::Running && self.name_probe.probes.is_empty();
+        if may_probe && self.pace.stalls.needs_round_trip() {
+            self.probe();
+        }
+    }
+
     /// The quickest broker may be gone: what was measured says nothing of those that are left, and what
     /// is under way may never come back.
     pub(crate) fn measure_anew(&mut self) {
@@ -173,11 +181,16 @@ impl Replica {
         let sent_at = self.name_probe.probes[place].1;
         let took = self.now.since(sent_at);
         self.split_brain.on_echo(sent_at);
+        if let Some((_, lost)) = self.name_probe.probes.range(..place).next_back() {
+            self.split_brain.on_probe_lost(*lost, self.now);
+        }
         self.name_probe.probes.drain(..=place);
         if took < LONGEST_ROUND_TRIP {
             self.pace.broker = took;
             self.name_probe.round_trip = Some(took);
             self.announce_round_trip();
+            self.pace.stalls.on_round_trip(took);
+            self.measure_distance();
             if self.is_broker(over) {
                 self.with_pair(|pair, node, _| pair.on_broker_answered(node));
             }

@@ -88,19 +88,19 @@ pub enum Event {
     /// The lead is being handed over, and the claim to be the only leader is withdrawn. Stop what
     /// rests on it, then say [`Input::Relinquished`](crate::Input::Relinquished).
     Relinquish,
-    /// This node, the leader, has proposed another lease, because the link has become slower or faster.
-    LeaseFitted {
+    /// This node, the leader, has proposed another lease.
+    LeaseChanged {
         /// The new lease.
         lease: Duration,
-        /// The measured round trip between voters.
-        round_trip: Duration,
+        /// The reason for the change.
+        reason: LeaseReason,
     },
-    /// This node, the leader, has proposed the lease that follows from the voters' failover times.
-    LeaseFollows {
-        /// The new lease.
-        lease: Duration,
-        /// The voter that needs a shorter lease than others ask for, if they differ.
-        shortest: Option<String>,
+    /// A stall has interrupted the leader's work, and the lease cannot grow any further.
+    LeaseLapsed {
+        /// How long the leader was silent.
+        stall: Duration,
+        /// A failover time that would outlast it; `None` if the user has set the election timeout.
+        failover: Option<Duration>,
     },
     /// A limit that a user has set is too short for the link or the disk.
     TooShort(TooShort),
@@ -113,6 +113,23 @@ pub enum Event {
     Retired(Name),
     /// The node must stop.
     Stop(StopReason),
+}
+
+/// Why a leader changes the lease.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum LeaseReason {
+    /// A round trip between voters takes this long.
+    RoundTrip(Duration),
+    /// The voters' failover times ask for it. If they differ, this voter needs the shortest lease.
+    Failover(Option<String>),
+    /// A round trip to the broker takes this long, so stalls are likely.
+    DistantBroker(Duration),
+    /// A leader was silent but alive. This is for how long, if this node has measured it.
+    Stall(Option<Duration>),
+    /// No more stalls are expected.
+    Steady,
+    /// This node runs a release that would not wait out a long lease.
+    OlderRelease(String),
 }
 
 /// Why a node must stop.

@@ -2,14 +2,15 @@
 //!
 //! A cluster is formed with the default lease, so its nodes need not agree on a failover time. Each says in its
 //! handshake which lease it asks for, and the leader proposes the shortest, as an operator would. Heartbeats follow the
-//! lease, so they come often enough for every voter.
+//! lease, so they come often enough for every voter. If all voters ask for the same and the link stalls, the lease takes
+//! most of the failover time.
 
 use std::time::Duration;
 
-use raft::{AgreedSettings, LeaseSource, Measured, NodeKey, Settings};
+use raft::{AgreedSettings, LeaseSource, Measured, NodeKey, Options, Settings};
 
 use crate::failover::Failover;
-use crate::replica::{Event, Replica};
+use crate::replica::{LeaseReason, Replica};
 
 /// How many round trips a lease has to last to be chosen, and to be kept.
 const ROUND_TRIPS_TO_CHOOSE: u32 = 4;
@@ -26,6 +27,12 @@ impl Replica {
             return false;
         };
         let settings = agreed.settings;
+        let differ = asked.iter().any(|(other, ..)| *other != lease);
+        let reason = LeaseReason::Failover(differ.then(|| self.called(voter).to_string()));
+        let (lease, reason) = self
+            .stall_lease()
+            .filter(|_| source == LeaseSource::Failover)
+            .unwrap_or((lease, reason));
         let follows_failover = agreed.lease_source() == LeaseSource::Failover;
         let wanted = settings.with_lease(lease);
         if source != LeaseSource::Failover && !follows_failover {
@@ -40,12 +47,48 @@ impl Replica {
         if !(fits || is_needed) {
             return false;
         }
-        if self.propose_settings(wanted, source) {
-            let differ = asked.iter().any(|(other, ..)| *other != lease);
-            let shortest = differ.then(|| self.called(voter).to_string());
-            self.event(Event::LeaseFollows { lease, shortest });
-        }
+        self.propose_lease(wanted, source, reason);
         true
+    }
+
+    /// The lease that outlasts stalls; `None` if it could break a voter's failover time.
+    pub(super) fn long_lease(&self) -> Option<Duration> {
+        let own = self
+            .pace
+            .failover
+            .map_or(Settings::default().lease(), Failover::lease);
+        if self
+            .leases_asked_for()
+            .iter()
+            .any(|(lease, ..)| *lease != own)
+        {
+            return None;
+        }
+        let settings = self.raft.as_ref()?.settings().settings;
+        let round_trip = self.pace.stalls.distance.unwrap_or_default();
+        match self.pace.failover {
+            // A successor commits nothing before a lease for reads has ended.
+            Some(failover) => (!settings.lease_reads).then(|| failover.long_lease(round_trip)),
+            // A test cluster starts with a lease below the default.
+            None if self.options.election_timeout < own => Some(own),
+            None => Some(Settings::LONG_LEASE),
+        }
+    }
+
+    /// Sends heartbeats more often while stalls are expected, which leaves more of the election timeout for a stall.
+    /// Rare heartbeats leave enough, and an interval that the user has set stays.
+    pub(super) fn fit_heartbeats(&mut self) {
+        let configured = self.options.heartbeat_interval;
+        let is_derived = self.pace.failover.map(Failover::heartbeat_interval) == Some(configured);
+        let is_hurried =
+            is_derived && configured < Options::RARE_HEARTBEATS && self.expects_stalls().is_some();
+        let interval = match is_hurried {
+            true => configured.min(Options::default().heartbeat_interval),
+            false => configured,
+        };
+        if let Some(raft) = &mut self.raft {
+            raft.set_heartbeat_interval(interval);
+        }
     }
 
     /// The lease that each voter asks for, as far as it has been heard since this process started.

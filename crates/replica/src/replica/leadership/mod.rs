@@ -3,7 +3,7 @@
 //! The `raft` crate runs elections and transfers, and this module supplies the policy. `rank.rs`
 //! orders the candidates. `hand_over.rs` moves leadership to a node with a better metric,
 //! `transfer.rs` tracks transfers, and `leaving.rs` hands over before a shutdown. `pace.rs` extends
-//! timeouts on a slow link or disk.
+//! timeouts on a slow link or disk, and `stalls.rs` decides whether the lease should outlast stalls.
 
 pub(super) mod advantage;
 pub(super) mod availability;
@@ -13,5 +13,6 @@ pub(super) mod hand_over;
 mod leaving;
 pub(super) mod pace;
 mod rank;
+mod stalls;
 pub(super) mod transfer;
 pub(super) mod work;

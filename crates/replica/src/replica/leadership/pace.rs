@@ -1,5 +1,5 @@
 //! Adapting to a slow link or disk outside consensus: longer time limits, a longer lease, and a warning for
-//! each setting that is too short. The measurements are those of `raft`.
+//! each setting that is too short. The measurements are those of `raft` and `stalls.rs`.
 //!
 //! A leader changes the lease as an operator does, by an entry in the log. So a wrong measurement can cost time, and
 //! never exclusivity.
@@ -7,10 +7,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use raft::{AgreedSettings, ChangeId, LeaseSource, Measured, Raft, Settings, Time};
+use raft::{AgreedSettings, ChangeId, LeaseSource, Measured, NodeKey, Raft, Settings, Time};
 
+use super::stalls::Stalls;
 use crate::failover::Failover;
-use crate::replica::{Event, Limit, Phase, Replica, TooShort};
+use crate::replica::{Event, LeaseReason, Limit, Phase, Replica, TooShort};
 
 /// How often the measurements are compared with the settings, at most.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
@@ -27,6 +28,9 @@ const OUTAGE_FACTOR: u32 = 3;
 pub(crate) struct Pace {
     /// The last round trip to the broker.
     pub(crate) broker: Duration,
+    pub(crate) stalls: Stalls,
+    /// A node that would not wait out a long lease, as of this node's last check as leader.
+    pub(crate) older_release: Option<NodeKey>,
     check_at: Time,
     lease_short_since: Option<Time>,
     lease_long_since: Option<Time>,
@@ -98,6 +102,10 @@ impl Replica {
                 measured,
             );
         }
+        if self.leads() && self.depends_on_lease() {
+            self.pace.older_release = self.find_older_release();
+        }
+        self.fit_heartbeats();
         if self.leads() && self.has_unrecorded_founding_lease(agreed) {
             self.propose_settings(settings, LeaseSource::Operator);
         }
@@ -119,6 +127,28 @@ impl Replica {
     fn may_change_lease(&self, agreed: AgreedSettings) -> bool {
         let is_operators = agreed.lease_source() == LeaseSource::Operator;
         self.is_starting_lease(agreed) || !(is_operators || self.is_set_timeout(agreed.settings))
+    }
+
+    /// The lease on a fast link without stalls.
+    pub(super) fn short_lease(&self) -> Duration {
+        let failover = self.pace.failover;
+        failover.map_or(self.options.election_timeout, Failover::lease)
+    }
+
+    /// Whether a stall would make the lease longer than it is.
+    pub(super) fn may_lengthen_lease(&self) -> bool {
+        let agreed = self.raft.as_ref().map(Raft::settings);
+        agreed.is_some_and(|agreed| {
+            self.may_change_lease(agreed)
+                && self.find_older_release().is_none()
+                && self.long_lease() > Some(agreed.settings.lease())
+        })
+    }
+
+    /// The long lease and the reason for it, if stalls are expected.
+    pub(super) fn stall_lease(&self) -> Option<(Duration, LeaseReason)> {
+        let reason = self.expects_stalls()?;
+        Some((self.long_lease()?, reason))
     }
 
     /// Whether the lease is still the short one with which a test cluster starts. By its length alone, it would count as an
@@ -153,7 +183,22 @@ impl Replica {
             true => longest_without_outages(measured),
             false => measured.longest_round_trip,
         };
-        let fitted = settings.fitted_to(round_trip);
+        let mut fitted = settings.fitted_to(round_trip);
+        let mut reason = LeaseReason::RoundTrip(round_trip);
+        let for_stalls = self.stall_lease().filter(|_| self.pace.failover.is_none());
+        if let Some((lease, why)) = for_stalls {
+            if settings.lease() < lease {
+                return self.propose_lease(settings.with_lease(lease), LeaseSource::Automatic, why);
+            }
+            fitted = fitted.with_lease(fitted.lease().max(lease));
+        } else if settings.lease() == Settings::LONG_LEASE && !is_short {
+            if let Some(older) = self.pace.older_release {
+                let reason = LeaseReason::OlderRelease(self.called(older).to_string());
+                let fitted = settings.fitted_to(longest_without_outages(measured));
+                return self.propose_lease(fitted, LeaseSource::Automatic, reason);
+            }
+            reason = LeaseReason::Steady;
+        }
         let is_long = settings.lease() > fitted.lease() * 3 / 2;
         let now = self.now;
         let lasts = |since: &mut Option<Time>, is_so: bool, least: Duration| {
@@ -163,19 +208,24 @@ impl Replica {
         let lengthens = lasts(&mut self.pace.lease_short_since, is_short, LENGTHEN_AFTER);
         let shortens = lasts(&mut self.pace.lease_long_since, is_long, SHORTEN_AFTER);
         if (lengthens || shortens) && fitted != settings {
-            self.propose_lease(fitted, round_trip);
+            self.propose_lease(fitted, LeaseSource::Automatic, reason);
         }
     }
 
-    fn propose_lease(&mut self, settings: Settings, round_trip: Duration) {
-        if self.propose_settings(settings, LeaseSource::Automatic) {
+    pub(super) fn propose_lease(
+        &mut self,
+        settings: Settings,
+        source: LeaseSource,
+        reason: LeaseReason,
+    ) {
+        if self.propose_settings(settings, source) {
             let lease = settings.lease();
-            self.event(Event::LeaseFitted { lease, round_trip });
+            self.event(Event::LeaseChanged { lease, reason });
         }
     }
 
     /// Whether consensus took the proposal. One that it refuses is made again at the next check.
-    pub(super) fn propose_settings(&mut self, settings: Settings, source: LeaseSource) -> bool {
+    fn propose_settings(&mut self, settings: Settings, source: LeaseSource) -> bool {
         if self.leaving.is_some() || self.split_brain.is_retiring() || self.older_build().is_some()
         {
             return false;

@@ -1,0 +1,77 @@
+//! The log's messages about the lease, and about settings that are too short for the link.
+
+use std::time::Duration;
+
+use replica::{LeaseReason, Limit, TooShort};
+
+pub(super) fn lease_changed(lease: Duration, reason: &LeaseReason) -> String {
+    let effect = "The work now outlasts short stalls, but a failover takes that long. Set --failover on all nodes to choose the time";
+    let why = match reason {
+        LeaseReason::RoundTrip(time) => {
+            format!(
+                ": a round trip between voters takes {} ms",
+                time.as_millis()
+            )
+        }
+        LeaseReason::Failover(None) => ", as the voters' --failover asks".to_owned(),
+        LeaseReason::Failover(Some(voter)) => format!(
+            ", since {voter} has a shorter --failover than other voters, or none: give all the same"
+        ),
+        LeaseReason::DistantBroker(time) => {
+            format!(
+                ": a round trip to the broker takes {} ms. {effect}",
+                time.as_millis()
+            )
+        }
+        LeaseReason::Stall(Some(time)) => {
+            format!(
+                ": the leader was alive but had no contact for {} ms. {effect}",
+                time.as_millis()
+            )
+        }
+        LeaseReason::Stall(None) => format!(": the link has stalled lately. {effect}"),
+        LeaseReason::Steady => ": the link has not stalled lately".to_owned(),
+        LeaseReason::OlderRelease(node) => format!(
+            ": {node} runs an older release, which would not wait out a longer one. Upgrade it"
+        ),
+    };
+    format!("changing the lease to {lease:?}{why}")
+}
+
+pub(super) fn lease_lapsed(stall: Duration, failover: Option<Duration>) -> String {
+    let remedy = match failover {
+        Some(time) => format!("set --failover {time:?} on all nodes"),
+        None => "use a longer --election-timeout for a new cluster, or leave it out".to_owned(),
+    };
+    format!(
+        "the lease is too short for this link: the leader was alive but had no contact for {} ms, so its work was \
+         interrupted. To outlast such stalls, {remedy}",
+        stall.as_millis()
+    )
+}
+
+pub(super) fn too_short(short: &TooShort) -> String {
+    let TooShort {
+        limit,
+        set,
+        needed,
+        measured,
+    } = short;
+    let round_trip = measured.longest_round_trip.as_millis();
+    match limit {
+        Limit::ElectionTimeout => format!(
+            "--election-timeout {set:?} is too short: a round trip between voters takes {round_trip} ms and a sync \
+                 of the disk {} ms. Use --election-timeout {needed:?}, or leave it out to have it follow them",
+            measured.sync.as_millis()
+        ),
+        Limit::Failover => format!(
+            "--failover {set:?} is too short: a round trip between voters takes {round_trip} ms and a sync of the \
+                 disk {} ms, so a failover takes longer. Use --failover {needed:?} on all machines",
+            measured.sync.as_millis()
+        ),
+        Limit::Lease => format!(
+            "the lease of {set:?} is too short: a round trip between voters takes {round_trip} ms, so is_leader \
+                 does not last. Use `mqraft settings --lease {needed:?}`"
+        ),
+    }
+}
