@@ -256,6 +256,8 @@ pub struct StatusInfo {
     pub leader: Option<String>,
     pub metric: f64,
     pub leader_metric: Option<f64>,
+    /// In milliseconds.
+    pub lease: Option<u64>,
     pub voters: Vec<String>,
     pub missing_voters: Vec<String>,
     pub trouble: Option<String>,
@@ -276,6 +278,7 @@ impl From<&Status> for StatusInfo {
             leader: status.leader.clone(),
             metric: status.metric,
             leader_metric: status.leader_metric,
+            lease: status.lease.map(|lease| lease.as_millis() as u64),
             voters: status.voters.clone(),
             missing_voters: status.missing_voters.clone(),
             trouble: status.trouble.clone(),

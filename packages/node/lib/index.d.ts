@@ -373,6 +373,8 @@ export interface Status {
   leader: string | null;
   metric: number;
   leaderMetric: number | null;
+  /** The leader's lease in milliseconds, which is about how long a failover takes; `null` while the cluster is not formed. */
+  lease: number | null;
   voters: string[];
   missingVoters: string[];
   /** What an operator should look at, in words. */

@@ -5,14 +5,16 @@ use std::collections::BTreeSet;
 use clap::Args;
 use daemon::exit::Failure;
 use daemon::settings::ConnectionArgs;
-use raft_over_mqtt::admin::{ClusterFacts, ClusterLevel, NodeFacts, Problem};
+use raft_over_mqtt::admin::{
+    AgreedSettings, ClusterFacts, ClusterLevel, NodeFacts, Problem, Settings,
+};
 use raft_over_mqtt::service::Services;
 use serde_json::{Value, json};
 
 use crate::context::Context;
 use crate::output::{self, Format};
 use crate::status::service_table::{self, now_ms};
-use crate::status::statuses::{agreed, ask_all, facts};
+use crate::status::statuses::{agreed, ask_all, facts, settings};
 use crate::status::{direct, report};
 
 /// Shows the services, all nodes, and whether the cluster is healthy.
@@ -41,6 +43,10 @@ impl Status {
             let survey = client.survey().await;
             (facts.other_key, facts.stopped) = (survey.with_other_key(), survey.stopped());
         }
+        let settings = match listed {
+            Some(_) => settings(&client).await,
+            None => None,
+        };
         let is_formed = statuses.iter().any(|status| !status.voters.is_empty());
         let verdict = facts.verdict(now_ms());
         let problem = |it: &Problem| json!({ "summary": it.summary, "remedy": it.remedy });
@@ -50,6 +56,7 @@ impl Status {
                 services_part(listed.as_ref(), &facts.other_key, is_formed)
                     + &set_aside_part(&facts)
                     + &direct::line(&client, &statuses)
+                    + &lease_part(settings)
                     + &report::page(&facts, &verdict, agreed.as_ref())
             },
             || {
@@ -59,6 +66,8 @@ impl Status {
                     "problems": verdict.problems.iter().map(problem).collect::<Vec<_>>(),
                     "advice": verdict.advice.as_ref().map(problem),
                     "leader": facts.leader,
+                    "lease_ms": settings.map(|it| it.settings.lease_ms),
+                    "lease_source": settings.map(|it| it.lease_source().as_str()),
                     "mixed_versions": report::mixed_versions(&facts).is_some(),
                     "survives": report::survives_json(&verdict),
                     "services": facts.services,
@@ -88,6 +97,15 @@ fn services_part(
         None if is_formed => "services: unknown without a leader and a majority\n\n".to_owned(),
         None => String::new(),
     }
+}
+
+/// Names a lease that is longer than the default, because a new leader has to wait it out.
+fn lease_part(agreed: Option<AgreedSettings>) -> String {
+    let long = agreed.filter(|it| it.settings.lease() > Settings::default().lease());
+    long.map_or(String::new(), |it| {
+        let (lease, source) = (it.settings.lease(), it.lease_source().as_str());
+        format!("leader's lease: {lease:?} ({source})\n\n")
+    })
 }
 
 /// The nodes that have kept their state after they lost to a take-over, each with its newest file.

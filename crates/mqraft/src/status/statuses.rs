@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use daemon::exit::Failure;
 use raft_over_mqtt::Client;
-use raft_over_mqtt::admin::{ClusterFacts, ClusterLevel, NodeStatus};
+use raft_over_mqtt::admin::{AgreedSettings, ClusterFacts, ClusterLevel, NodeStatus};
 use raft_over_mqtt::presence::AgreedMembers;
 use raft_over_mqtt::service::Services;
 
@@ -83,6 +83,12 @@ pub(crate) async fn agreed(client: &Client) -> Option<AgreedMembers> {
     let kv = client.kv().with_timeout(wait);
     let agreed = AgreedMembers::watch(&kv).await.ok();
     agreed.map(|(members, _)| members)
+}
+
+/// The cluster's settings; `None` without a leader.
+pub(crate) async fn settings(client: &Client) -> Option<AgreedSettings> {
+    let kv = client.kv().with_timeout(client.status_wait(AGREED_WAIT));
+    kv.settings().await.ok()
 }
 
 /// The facts for the verdict, and the services, given the nodes that have just answered.

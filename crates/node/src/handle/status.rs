@@ -2,6 +2,8 @@
 
 use std::time::SystemTime;
 
+use std::time::Duration;
+
 use raft::Role;
 use replica::PairStatus;
 
@@ -29,6 +31,9 @@ pub struct Status {
     /// Whether this node was the exclusive leader when the snapshot was taken. For the current answer, call
     /// [`RaftNode::is_leader`](crate::RaftNode::is_leader).
     pub is_leader: bool,
+    /// The leader's lease, or `None` until the cluster is formed. A failover takes about this long. Unless it was set, it
+    /// grows if the broker is distant or the link stalls.
+    pub lease: Option<Duration>,
     /// The last index of the node's log.
     pub last_index: u64,
     /// The last index that the node knows to be committed.

@@ -141,6 +141,7 @@ impl View<'_> {
             metric: self.replica.metric().value(),
             leader_metric: self.replica.leader_metric().map(Metric::value),
             is_leader: self.shared.current_lease().is_some(),
+            lease: self.replica.raft().map(|it| it.settings().settings.lease()),
             last_index: status.last_index,
             commit_index: status.commit_index,
             applied_index: status.applied_index,

@@ -63,6 +63,8 @@ class Status:
     missing_voters: list[str]
     #: What an operator should look at, in words.
     trouble: str | None
+    #: The leader's lease in seconds, which is about how long a failover takes; `None` while the cluster is not formed.
+    lease: float | None = None
 
 
 @dataclass(frozen=True)
@@ -399,7 +401,9 @@ class RaftNode(State):
         if look is None:
             return None
         names = {"leaderMetric": "leader_metric", "missingVoters": "missing_voters"}
-        return Status(**{names.get(name, name): value for name, value in look["status"].items()})
+        fields = {names.get(name, name): value for name, value in look["status"].items()}
+        lease = fields.pop("lease")
+        return Status(**fields, lease=None if lease is None else lease / 1000)
 
     def nodes(self) -> list[ActiveNode]:
         """The nodes that are there."""
