@@ -104,8 +104,8 @@ where
             running.push(Box::pin(dial(address)));
         }
         if running.is_empty() {
-            return Err(failure.unwrap_or_else(|| DisconnectReason::Protocol {
-                detail: "its name has no address".to_owned(),
+            return Err(failure.unwrap_or_else(|| DisconnectReason::Broken {
+                source: Arc::new(io::Error::other("its name has no address")),
             }));
         }
         let ended = match waiting.len() {

@@ -107,6 +107,7 @@ fn start(options: Options, setup: Setup) -> Result<(Publisher, Events), OptionsE
         avoided: Avoided::default(),
         setup,
         last_epoch: SessionEpoch(0),
+        subscribes_at_qos_0: false,
     };
     runtime.spawn(runner.run());
     let publisher = Publisher {
@@ -568,6 +569,9 @@ struct Runner {
     contest: Contest,
     limit: PacketLimit,
     last_epoch: SessionEpoch,
+    /// Subscribing has failed since the last session. QoS 1 can need more of a broker than QoS 0: NATS creates a
+    /// replicated consumer for it, which fails while one of its servers is silent.
+    subscribes_at_qos_0: bool,
 }
 
 impl Runner {
@@ -585,7 +589,15 @@ impl Runner {
                     Ended::Stopped => break,
                     Ended::Lost(reason) => (Some(self.last_epoch), reason),
                 },
-                Err((error, retained_will)) => {
+                Err((mut error, retained_will)) => {
+                    // A broker that speaks only MQTT 5 may have been stalled or restarting when it was asked for that.
+                    if let DisconnectReason::UnsupportedVersion { version } = error.reason
+                        && self.negotiation.guesses_version()
+                    {
+                        let detail =
+                            format!("it does not speak MQTT {version}, so MQTT 5 is tried again");
+                        error.reason = DisconnectReason::Unavailable { detail };
+                    }
                     if self.negotiation.failed(error.objection, retained_will)
                         || self.try_without_no_local(&error)
                     {
@@ -594,6 +606,7 @@ impl Runner {
                     if let DisconnectReason::Unreachable { .. } = error.reason {
                         self.limit.on_unreachable(Instant::now());
                     }
+                    self.subscribes_at_qos_0 |= error.reason.is_failed_subscribe();
                     (None, self.contest.on_failed(error.reason))
                 }
             };
@@ -650,7 +663,12 @@ impl Runner {
         }
         let secrets = &self.secrets.secrets;
         self.last_epoch = SessionEpoch(self.last_epoch.0 + 1);
-        let setup = (self.setup)(self.last_epoch);
+        let mut setup = (self.setup)(self.last_epoch);
+        if self.subscribes_at_qos_0 {
+            for (_, qos) in &mut setup.subscriptions {
+                *qos = Qos::AtMostOnce;
+            }
+        }
         self.contest.on_connect(&setup.client_id);
         let encoding = &self.link.encoding;
         let attempt = Attempt {
@@ -687,6 +705,7 @@ impl Runner {
 
     async fn drive(&mut self, mut session: Session) -> Ended {
         let since = Instant::now();
+        self.subscribes_at_qos_0 = false;
         self.link.set_max_outgoing(session.limit.max());
         session.report_round_trip(&self.link);
         self.link

@@ -38,7 +38,7 @@ pub struct SessionSetup {
     /// What the broker publishes if the session ends without a DISCONNECT.
     pub will: Option<Will>,
     /// The topic filters that the session needs: it is up once all are granted. More come and go by
-    /// [`crate::Publisher::subscribe`].
+    /// [`crate::Publisher::subscribe`]. If the broker fails to grant them, the next session asks only for QoS 0.
     pub subscriptions: Vec<(String, Qos)>,
 }
 

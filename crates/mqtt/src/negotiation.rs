@@ -106,6 +106,11 @@ impl Negotiation {
         self.next
     }
 
+    /// Whether MQTT 3.1.1 is asked for although the broker has not just refused MQTT 5.
+    pub(crate) fn guesses_version(&self) -> bool {
+        self.version == Version::Auto && self.next.protocol == Protocol::V311 && !self.told
+    }
+
     /// How long the next attempt may take.
     pub(crate) fn patience(&self, connect_timeout: Duration) -> Duration {
         match self.second_look {

@@ -32,6 +32,17 @@ pub enum DisconnectReason {
         /// The underlying I/O error.
         source: Arc<io::Error>,
     },
+    /// The connection ended during the TLS or WebSocket handshake. A proxy ends it while its broker is down, but so
+    /// does a port that speaks plain MQTT.
+    #[error(
+        "the connection ended during the {layer} handshake: {source}; check that the broker runs, and that the port is its {layer} port"
+    )]
+    HandshakeInterrupted {
+        /// "TLS" or "websocket".
+        layer: &'static str,
+        /// The underlying I/O error.
+        source: Arc<io::Error>,
+    },
     /// The broker does not authorise this client.
     #[error(
         "the broker refused the connection: not authorised; check the user name, the password and the broker's ACL"
@@ -186,6 +197,9 @@ pub enum DisconnectReason {
 /// The step of a connection attempt that resolves the broker's name.
 pub(crate) const LOOKING_UP: &str = "looking up its name";
 
+/// The step of a connection attempt that subscribes.
+pub(crate) const WAITING_FOR_SUBACK: &str = "waiting for SUBACK";
+
 /// What to check when the broker hangs up in place of an answer to SUBSCRIBE.
 const AT_SUBSCRIBE: &str = "it was asked for subscriptions, and its access list may forbid one; \
                             `mqraft doctor` finds out which";
@@ -325,6 +339,15 @@ impl DisconnectReason {
         matches!(self, Self::ClosedByBroker { detail: Some(detail) } if detail == AT_SUBSCRIBE)
     }
 
+    /// Whether the broker accepted the connection, and then did not grant the subscriptions.
+    pub(crate) fn is_failed_subscribe(&self) -> bool {
+        match self.kind() {
+            Self::SubscribeRefused { .. } => true,
+            Self::ConnectTimeout { doing, .. } => *doing == WAITING_FOR_SUBACK,
+            other => other.is_at_subscribe(),
+        }
+    }
+
     /// Returns the reason without the broker's explanation, for matching.
     pub fn kind(&self) -> &Self {
         match self {
@@ -338,7 +361,7 @@ impl DisconnectReason {
         match self {
             Self::Unreachable { source, .. } => source.kind() != io::ErrorKind::NotFound,
             Self::ConnectTimeout { doing, .. } => *doing != LOOKING_UP,
-            Self::Broken { .. } | Self::Stalled { .. } => true,
+            Self::Broken { .. } | Self::HandshakeInterrupted { .. } | Self::Stalled { .. } => true,
             Self::ClosedByBroker { detail } => detail.is_none(),
             _ => false,
         }
@@ -351,6 +374,8 @@ impl DisconnectReason {
 
     /// Returns whether the broker refused the connection because of a configuration error. The session still retries
     /// slowly, since the error may be fixed on the broker.
+    ///
+    /// A failure that an outage can also cause is not permanent.
     pub fn is_permanent(&self) -> bool {
         match self {
             Self::Explained { refusal, .. } => refusal.is_permanent(),
@@ -369,6 +394,7 @@ impl DisconnectReason {
             | Self::InvalidSetup { .. } => true,
             Self::Unreachable { .. }
             | Self::Broken { .. }
+            | Self::HandshakeInterrupted { .. }
             | Self::Unavailable { .. }
             | Self::SubscribeRefused { .. }
             | Self::Stalled { .. }

@@ -25,7 +25,7 @@ use tokio_rustls::rustls::pki_types::ServerName;
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::client::IntoClientRequest;
 use tokio_tungstenite::tungstenite::error::ProtocolError;
-use tokio_tungstenite::tungstenite::http::{HeaderValue, StatusCode};
+use tokio_tungstenite::tungstenite::http::HeaderValue;
 use tokio_tungstenite::tungstenite::protocol::WebSocketConfig;
 use tokio_tungstenite::tungstenite::{Error as WsError, Message};
 
@@ -98,12 +98,21 @@ async fn encrypt(
     TlsConnector::from(Arc::clone(tls))
         .connect(name, tcp)
         .await
-        .map_err(|error| match tls::fault(&error, broker.host()) {
-            Some(fault) => DisconnectReason::Tls(fault),
-            None => DisconnectReason::Tls(tls::TlsFault::Handshake {
-                detail: error.to_string(),
-            }),
-        })
+        .map_err(|error| handshake_failure("TLS", error, broker))
+}
+
+fn handshake_failure(
+    layer: &'static str,
+    error: io::Error,
+    broker: &BrokerUrl,
+) -> DisconnectReason {
+    match tls::fault(&error, broker.host()) {
+        Some(fault) => DisconnectReason::Tls(fault),
+        None => DisconnectReason::HandshakeInterrupted {
+            layer,
+            source: Arc::new(error),
+        },
+    }
 }
 
 async fn upgrade<S: ByteStream>(
@@ -111,32 +120,24 @@ async fn upgrade<S: ByteStream>(
     stream: S,
     max_packet: usize,
 ) -> Result<WsBytes<S>, DisconnectReason> {
-    let refused = |error: WsError| {
-        match error {
-        WsError::Http(response) => {
-            let status = response.status();
-            let detail = format!("HTTP status {status}");
-            // A proxy whose broker is not up yet, or one with too much to do.
-            match status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS {
-                true => DisconnectReason::Unavailable { detail },
-                false => DisconnectReason::WebSocket { detail },
-            }
-        }
-        WsError::Io(source) => match tls::fault(&source, broker.host()) {
-            Some(fault) => DisconnectReason::Tls(fault),
-            None => DisconnectReason::ClosedByBroker {
-                detail: Some(format!(
-                    "{source} during the websocket handshake; check that the port is a websocket port"
-                )),
+    let refused = |error: WsError| match error {
+        WsError::Http(response) => match response.status() {
+            status if proxy::may_pass(status) => DisconnectReason::Unavailable {
+                detail: format!(
+                    "HTTP status {status}; if this lasts, check the URL's port and path"
+                ),
+            },
+            status => DisconnectReason::WebSocket {
+                detail: format!("HTTP status {status}"),
             },
         },
-        WsError::Protocol(ProtocolError::HandshakeIncomplete) => DisconnectReason::WebSocket {
-            detail: "the broker closed the connection during the handshake; check that the port is a websocket port".to_owned(),
-        },
+        WsError::Io(error) => handshake_failure("websocket", error, broker),
+        WsError::Protocol(ProtocolError::HandshakeIncomplete) => {
+            handshake_failure("websocket", io::ErrorKind::UnexpectedEof.into(), broker)
+        }
         other => DisconnectReason::WebSocket {
             detail: other.to_string(),
         },
-    }
     };
     let request = broker.websocket_url().into_client_request();
     // The library's error may repeat the URL, and with it a signature.

@@ -217,10 +217,18 @@ pub(crate) fn client_config(
     Ok(Arc::new(config))
 }
 
-/// The TLS failure inside an I/O error, if that is what it is.
+/// The fault in the TLS set-up that an I/O error shows, if any.
 pub(crate) fn fault(error: &io::Error, host: &str) -> Option<TlsFault> {
     let error = error.get_ref()?.downcast_ref::<rustls::Error>()?;
     Some(match error {
+        // The other side is in trouble or shutting down, or bytes were damaged on the way.
+        rustls::Error::DecryptError
+        | rustls::Error::AlertReceived(
+            AlertDescription::InternalError
+            | AlertDescription::CloseNotify
+            | AlertDescription::UserCanceled
+            | AlertDescription::BadRecordMac,
+        ) => return None,
         rustls::Error::InvalidCertificate(certificate) => certificate_fault(certificate, host),
         rustls::Error::AlertReceived(alert) if is_about_our_certificate(*alert) => {
             TlsFault::RefusedByBroker {

@@ -4,6 +4,7 @@ mod alpn;
 mod certificates;
 mod common;
 mod embedded;
+mod handshakes;
 mod mosquitto;
 mod packets;
 mod proxy;

@@ -418,11 +418,8 @@ async fn each_tls_fault_is_told_from_the_others() {
         .tls_with(&certificates, certificates.wrong_host.clone(), false)
         .start();
     let (url, ca) = (broker.tls_url(), &certificates.ca);
-    let plain_port = broker
-        .url()
-        .replace("mqtt://127.0.0.1", "mqtts://localhost");
     type Check = fn(&TlsFault) -> bool;
-    let table: [(&str, Options, Check); 5] = [
+    let table: [(&str, Options, Check); 4] = [
         (
             "wrong host name",
             with_files(&wrong_host.tls_url(), ca, None),
@@ -443,11 +440,6 @@ async fn each_tls_fault_is_told_from_the_others() {
             with_files(&url, ca, None),
             |fault| matches!(fault, TlsFault::RefusedByBroker { .. }),
         ),
-        (
-            "not a TLS port",
-            with_files(&plain_port, ca, Some(&good)),
-            |fault| matches!(fault, TlsFault::Handshake { .. }),
-        ),
     ];
     for (name, options, check) in table {
         let reason = start(options, "client", &[]).disconnected().await;
@@ -457,6 +449,15 @@ async fn each_tls_fault_is_told_from_the_others() {
         };
         assert!(check(fault), "{name}: {fault:?}");
     }
+}
+
+#[tokio::test]
+async fn a_tls_url_on_a_plain_port_points_to_the_port() {
+    let (broker, dir) = (Broker::start(), temp_dir());
+    let url = broker.url().replace("mqtt://", "mqtts://");
+    let options = with_files(&url, &Certificates::generate(dir.path()).ca, None);
+    let reason = start(options, "client", &[]).disconnected().await;
+    assert!(reason.to_string().contains("TLS port"), "{reason:?}");
 }
 
 #[tokio::test]

@@ -57,6 +57,7 @@ async fn what_the_proxy_answers_is_named_with_a_remedy_and_without_the_password(
             "503 Service Unavailable",
             false,
         ),
+        ("HTTP/1.1 404 No\n\n", "check the broker's address", false),
         ("SSH-2.0-OpenSSH\r\n", "does not answer in HTTP", true),
         ("", "without an answer", false),
     ];

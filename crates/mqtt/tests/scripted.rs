@@ -178,6 +178,18 @@ async fn a_message_that_overtakes_the_suback_comes_after_connected() {
 }
 
 #[tokio::test]
+async fn a_refusal_of_311_is_permanent_only_after_a_refusal_of_5() {
+    const NO_311: &[&[u8]] = &[&[0x20, 2, 0, 1]];
+    const HANGS_UP: &[&[&[u8]]] = &[&[], NO_311];
+    const REFUSES: &[&[&[u8]]] = &[&[&[0x20, 3, 0, 0x84, 0]], NO_311];
+    for (scripts, is_permanent) in [(HANGS_UP, false), (REFUSES, true)] {
+        let url = scripted(scripts, true).await;
+        let reason = start(options(&url), "client", &[]).disconnected().await;
+        assert_eq!(reason.is_permanent(), is_permanent, "{reason}");
+    }
+}
+
+#[tokio::test]
 async fn a_broker_of_311_only_is_found_out_however_it_says_so() {
     let scripts: [(&'static [&'static [&'static [u8]]], bool); 3] = [
         // It answers CONNACK 1, unacceptable protocol version, in the format of 3.1.1.

@@ -266,3 +266,26 @@ async fn a_message_that_the_broker_passed_over_is_given_up() {
     assert_eq!(published, Err(PublishError::Unanswered));
     assert_eq!(next, (PUBLISH_QOS_1, b'b'));
 }
+
+#[tokio::test]
+async fn a_failed_subscription_lowers_the_qos_for_one_session() {
+    const GRANTED_AND_ENDED: &[u8] = &[0x90, 4, 0, 1, 0, 0, 0xE0, 0];
+    const REFUSED: &[u8] = &[0x90, 4, 0, 1, 0, 0x80];
+    // Silence takes a whole connect timeout.
+    let failures = testkit::sized(&[REFUSED][..], &[REFUSED, &[]][..]);
+    for failure in failures {
+        let (mut broker, options) = Played::start().await;
+        let mut client = start(options, "client", &["a"]);
+        for (qos, answer) in [
+            (1, *failure),
+            (0, REFUSED),
+            (0, GRANTED_AND_ENDED),
+            (1, GRANTED_AND_ENDED),
+        ] {
+            broker.accept(&[]).await;
+            assert_eq!(broker.packet(SUBSCRIBE).await.last(), Some(&qos));
+            broker.send(answer).await;
+            client.disconnected().await;
+        }
+    }
+}

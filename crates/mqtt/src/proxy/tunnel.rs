@@ -55,11 +55,19 @@ pub(crate) async fn open(
             Some(status) if status.is_informational() => head.clear(),
             Some(status) => {
                 let advice = advice(status, answer.headers, proxy, broker);
-                let may_pass = status.is_server_error() || matches!(status.as_u16(), 408 | 429);
-                return Err(failed(format!("it answers {status}; {advice}"), !may_pass));
+                return Err(failed(
+                    format!("it answers {status}; {advice}"),
+                    !may_pass(status),
+                ));
             }
         }
     }
+}
+
+/// Whether a proxy may answer so because it is busy, or because the broker is down. One that discovers its routes has
+/// none for a stopped broker, and answers 404.
+pub(crate) fn may_pass(status: StatusCode) -> bool {
+    status.is_server_error() || matches!(status.as_u16(), 404 | 408 | 425 | 429)
 }
 
 fn request(proxy: &ProxyUrl, broker: &BrokerUrl) -> String {
@@ -93,7 +101,7 @@ fn advice(
             "check the user name and the password in the proxy's URL".to_owned()
         }
         407 => "write a user into the proxy's URL: http://USER:PASSWORD@HOST:PORT".to_owned(),
-        500.. => "check the broker's address, and that the proxy can reach it".to_owned(),
+        404 | 500.. => "check the broker's address, and that the proxy can reach it".to_owned(),
         _ if port == 443 => "have it allow CONNECT to this host".to_owned(),
         _ => format!(
             "have it allow CONNECT to port {port} of this host, or use the broker's port 443 (wss://), which most proxies allow"

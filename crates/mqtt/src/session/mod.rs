@@ -38,7 +38,7 @@ use crate::oversize::{Head, Oversize, topic_of};
 use crate::persistent::Persistent;
 use crate::progress::{Progress, ProgressClock};
 use crate::queue::Queue;
-use crate::reason::DisconnectReason;
+use crate::reason::{DisconnectReason, WAITING_FOR_SUBACK};
 use crate::repeats::{Repeats, Serial};
 use crate::stream::ByteStream;
 use crate::subscriptions::{Ask, Asked, MAX_FILTERS};
@@ -214,7 +214,7 @@ impl Session {
             .persistence
             .map(|_| Persistent::new(features.protocol, accepted.session_present));
         options.check_limit(accepted.max_packet)?;
-        progress.doing = "waiting for SUBACK";
+        progress.doing = WAITING_FOR_SUBACK;
         for filters in setup.subscriptions.chunks(MAX_FILTERS) {
             let asked_at = Instant::now();
             let subscribed = session.subscribe(filters, &options.no_local).await;
