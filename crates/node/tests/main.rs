@@ -24,6 +24,7 @@ mod packets;
 mod reads;
 mod released;
 mod services;
+mod sessions;
 #[cfg(feature = "broker")]
 mod state;
 mod state_machine;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use mqtt::{Event, Events, Publisher};
+use mqtt::{Event, Events, Publisher, Qos};
 use replica::{Name, Session, SessionPlan};
 
 use crate::brokers::client_id::ClientId;
@@ -23,7 +23,7 @@ pub(crate) fn session(
     plan: &SessionPlan,
     client_id: Option<&ClientId>,
     session: Session,
-    subscriptions: Vec<(String, mqtt::Qos)>,
+    subscriptions: Vec<(String, Qos)>,
 ) -> mqtt::SessionSetup {
     let will = plan.will(session);
     mqtt::SessionSetup {
@@ -34,7 +34,7 @@ pub(crate) fn session(
         will: Some(mqtt::Will {
             topic: will.topic,
             payload: will.payload,
-            qos: mqtt::Qos::AtLeastOnce,
+            qos: Qos::AtLeastOnce,
             retain: true,
         }),
         subscriptions,
@@ -50,7 +50,7 @@ pub(crate) async fn plain_session(
     timeout: Duration,
     late: Error,
 ) -> Result<(Publisher, Events)> {
-    let subscriptions = subscriptions(filters);
+    let subscriptions = subscriptions(filters, Qos::AtLeastOnce);
     let (publisher, mut events) = mqtt::connect(options, move |epoch| {
         mqtt::SessionSetup::without_will(client_id(epoch.0), subscriptions.clone())
     })?;
@@ -69,13 +69,21 @@ pub(crate) async fn plain_session(
     }
 }
 
-/// The filters to subscribe to, with their QoS.
-pub(crate) fn subscriptions(filters: &[String]) -> Vec<(String, mqtt::Qos)> {
-    // Frames go at QoS 0 and statuses at QoS 1: the subscription allows both.
-    filters
-        .iter()
-        .map(|filter| (filter.clone(), mqtt::Qos::AtLeastOnce))
-        .collect()
+/// The same QoS for each of these filters.
+pub(crate) fn subscriptions(filters: &[String], qos: Qos) -> Vec<(String, Qos)> {
+    filters.iter().map(|filter| (filter.clone(), qos)).collect()
+}
+
+/// What a node subscribes to. Only statuses need QoS 1: a busy broker drops QoS 0 first, and nobody repeats a will.
+pub(crate) fn node_subscriptions(plan: &SessionPlan) -> Vec<(String, Qos)> {
+    let [broadcasts, own, statuses, roll, own_roll] = plan.subscriptions();
+    vec![
+        (broadcasts, Qos::AtMostOnce),
+        (own, Qos::AtMostOnce),
+        (statuses, Qos::AtLeastOnce),
+        (roll, Qos::AtMostOnce),
+        (own_roll, Qos::AtMostOnce),
+    ]
 }
 
 /// Bytes that cannot be guessed.

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use mqtt::SessionSetup;
 use mqtt::direct::{BROKER_WAIT, is_listening};
+use mqtt::{Qos, SessionSetup};
 use replica::{ClientPlan, KeyRing, Link, Session};
 
 use crate::brokers::client_id::ClientId;
@@ -87,7 +87,7 @@ fn setup(
         };
         SessionSetup::without_will(
             id,
-            subscriptions(&[plan.subscription(), plan.leader_topic()]),
+            subscriptions(&[plan.subscription(), plan.leader_topic()], Qos::AtMostOnce),
         )
     }
 }

@@ -43,7 +43,8 @@ impl TestSession {
         filters: &[String],
     ) -> Result<std::result::Result<TestSession, DisconnectReason>> {
         (options.backoff_min, options.backoff_max) = (NEVER, NEVER);
-        let subscriptions = crate::brokers::setup::subscriptions(filters);
+        // Each message arrives with the QoS that it was sent with, so that the two can be compared.
+        let subscriptions = crate::brokers::setup::subscriptions(filters, Qos::AtLeastOnce);
         let (publisher, mut events) = mqtt::connect(options, move |_| SessionSetup {
             client_id: client_id.clone(),
             will: will.clone(),

@@ -77,7 +77,8 @@ impl Observer {
         options.connect_timeout = options.connect_timeout.max(CONNECT_TIMEOUT);
         let (publisher, events) = mqtt::connect(options, move |epoch| {
             let session = Session::first(epoch.0);
-            setup::session(&plan, client_id.as_ref(), session, subscriptions(&filters))
+            let subscriptions = subscriptions(&filters, Qos::AtMostOnce);
+            setup::session(&plan, client_id.as_ref(), session, subscriptions)
         })?;
         let task = tokio::spawn(run(observer, publisher.repeating_while(|| true), events));
         Ok(Observer { task })

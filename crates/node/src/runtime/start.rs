@@ -19,7 +19,7 @@ use crate::brokers::client_id::ClientId;
 use crate::brokers::connection::Mqtt;
 use crate::brokers::inspection::{remove_abandoned_topics, warn_of_unfit_broker};
 use crate::brokers::links::Links;
-use crate::brokers::setup::{self, checked, random, subscriptions};
+use crate::brokers::setup::{self, checked, node_subscriptions, random};
 use crate::clock;
 use crate::direct::paths::{Owner, Prepared};
 use crate::direct::setting::Setting;
@@ -168,7 +168,7 @@ impl NodeBuilder {
         let mut others = checked.integrations.subscriptions();
         if checked.plan.is_auto() {
             // Whether a cluster that is stopped may come back.
-            others.push((checked.topics.leader(), mqtt::Qos::AtLeastOnce));
+            others.push((checked.topics.leader(), mqtt::Qos::AtMostOnce));
         }
         let stored = SideFile::Brokers
             .read(&checked.data_dir)
@@ -758,7 +758,7 @@ fn connect(
     let (plans, given_id) = (plan.clone(), client_id.clone());
     let links = Links::connect(mqtt, move |session| {
         let plan = plans.current();
-        let subscriptions = [subscriptions(&plan.subscriptions()), others.clone()].concat();
+        let subscriptions = [node_subscriptions(&plan), others.clone()].concat();
         setup::session(&plan, given_id.as_ref(), session, subscriptions)
     })?;
     Ok(Connected {
