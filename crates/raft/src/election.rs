@@ -345,8 +345,13 @@ impl Raft {
         if !self.leads() || floor < self.term() {
             return;
         }
+        // An exclusive leader has only its own lease to wait for, so it releases that to itself.
+        let released = self
+            .lease()
+            .filter(|_| self.is_exclusive())
+            .map(|lease| lease.epoch);
         self.become_follower_in(floor.next());
-        self.campaign(true, None);
+        self.campaign(true, released);
     }
 
     pub(crate) fn campaign(&mut self, transfer: bool, released: Option<LeaseEpoch>) {

@@ -29,17 +29,22 @@ fn the_last_of_three_leads_and_the_others_may_come_back() {
     }
 }
 
-/// The new leader needs one election, to raise its term above the old cluster's.
+/// The new leader needs one election, to raise its term above the old cluster's, but does not wait out its own lease.
 #[test]
 fn a_node_of_the_old_cluster_interrupts_the_new_leader_only_briefly() {
     let mut fleet = Fleet::of(&["a", "b", "c"]);
     ["a", "b"].iter().for_each(|who| fleet.world.kill(who));
     fleet.run(12);
     fleet.world.restart("a");
-    for _ in 0..10 {
-        fleet.run(2);
-        assert_eq!(fleet.leaders(), ["c"]);
+    let (end, mut downtime) = (fleet.world.now + 20 * SECOND, Duration::ZERO);
+    while fleet.world.now < end {
+        let before = fleet.world.now;
+        fleet.step();
+        if fleet.leaders() != ["c"] {
+            downtime += fleet.world.now.since(before);
+        }
     }
+    assert!(downtime < SECOND / 2, "{downtime:?}");
 }
 
 #[test]

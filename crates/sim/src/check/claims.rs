@@ -1,10 +1,11 @@
 //! Exclusive leadership, and the fencing tokens that go with it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use raft::{Index, LeadershipToken, LeaseEpoch, NodeKey, Settings, Term, Time};
 
+use super::conduct::Conduct;
 use super::log::Mirror;
 use super::{At, Checker};
 use crate::event::Micros;
@@ -44,6 +45,7 @@ pub(crate) struct Promise {
 /// What a new leader begins with.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Won {
+    key: NodeKey,
     /// By its own clock.
     pub(super) at: Time,
     /// How long any older lease may last, as its clock measures it.
@@ -53,9 +55,10 @@ pub(crate) struct Won {
 }
 
 impl Won {
-    pub(super) fn by(log: &Mirror, commit: Index, at: Time) -> Won {
+    pub(super) fn by(key: NodeKey, log: &Mirror, commit: Index, at: Time) -> Won {
         let waits = log.possible(commit).map(|c| wait(c.settings));
         Won {
+            key,
             at,
             wait: waits.max().unwrap_or_default(),
             epoch: log.epoch(),
@@ -94,17 +97,29 @@ impl Claims {
         self.won.insert(term, won);
     }
 
-    /// A node says from when on it may be the only leader; it was given these lease epochs.
-    pub(super) fn may_be(&self, at: At, promise: &Promise, released: &BTreeSet<LeaseEpoch>) {
-        let Some(won) = self.won.get(&promise.epoch.term) else {
-            return;
-        };
-        if promise.from < won.at + won.wait && !released.contains(&won.epoch) {
+    /// A node says from when on it may be the only leader.
+    pub(super) fn may_be(&self, at: At, promise: &Promise, conduct: &Conduct) {
+        let term = promise.epoch.term;
+        if let Some(won) = self.won.get(&term)
+            && !self.has_waited(term, promise.from, conduct)
+        {
+            let released = conduct.released(promise.key, term);
             at.broken(
                 Checker::LeaseWait,
                 format_args!("claims {promise:?}, having {won:?}; it was given {released:?}"),
             );
         }
+    }
+
+    /// Whether the winner of `term` knows at this time of its clock that no other node's lease is left.
+    fn has_waited(&self, term: Term, now: Time, conduct: &Conduct) -> bool {
+        let won = &self.won[&term];
+        let before = won.epoch.term;
+        let follows_itself =
+            before < term && self.won.get(&before).is_some_and(|it| it.key == won.key);
+        now >= won.at + won.wait
+            || conduct.released(won.key, term).contains(&won.epoch)
+            || (follows_itself && self.has_waited(before, won.at, conduct))
     }
 
     /// A claim came true from its beginning to its end.

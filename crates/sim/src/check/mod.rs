@@ -67,7 +67,8 @@ pub(crate) enum Checker {
     /// Only a voter with a session that has committed what opened its lease epoch, and has not
     /// released it, claims to be the only leader, and no longer than the lease.
     LeaseConditions,
-    /// A new leader waits for older leases to end, unless the newest in its log was released to it.
+    /// A new leader waits for older leases to end, unless the newest in its log was released to it, or is its own and it
+    /// has waited for that already.
     LeaseWait,
     /// A leader hands over for a metric only after its tenure, ever longer where the lead changes
     /// often.
@@ -451,8 +452,7 @@ impl Judge {
                 configuration,
             } => self.configured(at, commit, &configuration),
             Fact::Claims(promise) => {
-                let released = self.conduct.released(promise.key, promise.epoch.term);
-                self.claims.may_be(at, &promise, &released);
+                self.claims.may_be(at, &promise, &self.conduct);
                 self.conduct.may_claim(at, &promise);
             }
             Fact::HandsOver { led, tenure } => conduct::hands_over(at, led, tenure),

@@ -40,7 +40,7 @@ fn elected(raft: &Raft, log: &Mirror, through: Index, now: Time) -> Fact {
         held: earlier.iter().find(|p| p.index == through).copied(),
         last: earlier.last().copied().unwrap_or_default(),
         configuration: log.configuration().1,
-        won: Won::by(log, raft.known_committed(), now),
+        won: Won::by(raft.me(), log, raft.known_committed(), now),
     }
 }
 
