@@ -125,6 +125,7 @@ impl NodeSettings {
             .configure(RaftNode::initialize(connection.mqtt.clone(), &id))
             .data_dir(&data_dir)
             .keys(connection.keys.clone())
+            .without_leader_work()
             .hand_over(hand_over);
         #[cfg(target_os = "linux")]
         {

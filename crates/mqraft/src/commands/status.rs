@@ -6,7 +6,7 @@ use clap::Args;
 use daemon::exit::Failure;
 use daemon::settings::ConnectionArgs;
 use raft_over_mqtt::admin::{
-    AgreedSettings, ClusterFacts, ClusterLevel, NodeFacts, Problem, Settings,
+    AgreedSettings, ClusterFacts, ClusterLevel, LeaseSource, NodeFacts, Problem, Settings,
 };
 use raft_over_mqtt::service::Services;
 use serde_json::{Value, json};
@@ -56,7 +56,7 @@ impl Status {
                 services_part(listed.as_ref(), &facts.other_key, is_formed)
                     + &set_aside_part(&facts)
                     + &direct::line(&client, &statuses)
-                    + &lease_part(settings)
+                    + &lease_part(settings, &facts)
                     + &report::page(&facts, &verdict, agreed.as_ref())
             },
             || {
@@ -99,9 +99,13 @@ fn services_part(
     }
 }
 
-/// Names a lease that is longer than the default, because a new leader has to wait it out.
-fn lease_part(agreed: Option<AgreedSettings>) -> String {
-    let long = agreed.filter(|it| it.settings.lease() > Settings::default().lease());
+/// Names a lease that a leader has lengthened, because its successor has to wait it out. Services do not depend on it.
+fn lease_part(agreed: Option<AgreedSettings>, facts: &ClusterFacts) -> String {
+    let long = agreed.filter(|it| {
+        it.settings.lease() > Settings::default().lease()
+            && it.lease_source() != LeaseSource::Operator
+            && facts.services.as_ref().is_none_or(Vec::is_empty)
+    });
     long.map_or(String::new(), |it| {
         let (lease, source) = (it.settings.lease(), it.lease_source().as_str());
         format!("leader's lease: {lease:?} ({source})\n\n")

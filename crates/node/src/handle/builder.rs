@@ -44,6 +44,7 @@ pub struct NodeBuilder {
     pub(crate) auto: bool,
     pub(crate) only_joins: bool,
     pub(crate) refounds: bool,
+    pub(crate) has_leader_work: bool,
     pub(crate) data_dir: Option<PathBuf>,
     pub(crate) has_default_data_dir: bool,
     pub(crate) metric: Option<f64>,
@@ -107,6 +108,7 @@ impl RaftNode {
             auto: false,
             only_joins: false,
             refounds: false,
+            has_leader_work: true,
             data_dir: None,
             has_default_data_dir: false,
             metric: None,
@@ -459,6 +461,13 @@ impl NodeBuilder {
     #[doc(hidden)]
     pub fn opens_sessions(mut self) -> NodeBuilder {
         self.opens_sessions = true;
+        self
+    }
+
+    /// Says that this program watches the leader only to report it, so the lease need not outlast stalls.
+    #[doc(hidden)]
+    pub fn without_leader_work(mut self) -> NodeBuilder {
+        self.has_leader_work = false;
         self
     }
 

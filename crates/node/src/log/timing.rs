@@ -5,7 +5,7 @@ use std::time::Duration;
 use replica::{LeaseReason, Limit, TooShort};
 
 pub(super) fn lease_changed(lease: Duration, reason: &LeaseReason) -> String {
-    let effect = "The work now outlasts short stalls, but a failover takes that long. Set --failover on all nodes to choose the time";
+    let effect = "The work now outlasts short stalls, but a failover takes that long. To choose the time, give all nodes the same --failover";
     let why = match reason {
         LeaseReason::RoundTrip(time) => {
             format!(

@@ -328,6 +328,7 @@ impl NodeBuilder {
                 ..raft::Settings::default()
             },
             fixes_lease: !self.follows_link,
+            has_leader_work: self.has_leader_work,
             raft: checked.timing.raft,
             failover: checked.timing.followed,
             tiebreaker: checked.tiebreaker,

@@ -134,6 +134,8 @@ fn every_question_is_answered_as_text_and_as_json() {
     };
     eventually!(has_all, "{status}");
     assert_eq!(status["leader"], leader.trim_end());
+    let lease = json("settings")["lease_ms"].clone();
+    eventually!(|| lease.is_u64() && json("status")["lease_ms"] == lease);
     let mut table = String::new();
     let has_all = || {
         table = run("status").expect_exit(0).stdout;

@@ -39,6 +39,8 @@ pub struct Config {
     pub settings: Settings,
     /// Whether the user has chosen the lease of `settings`, by setting the election timeout.
     pub fixes_lease: bool,
+    /// Whether the program may do work that depends on the leader's lease. Only then does the lease grow for stalls.
+    pub has_leader_work: bool,
     /// The node's own timing and bounds.
     pub raft: raft::Options,
     /// The failover time that `raft` follows from. The leader chooses the lease by those of all voters.
@@ -101,6 +103,7 @@ impl Config {
             tags: Tags::default(),
             settings: Settings::default(),
             fixes_lease: false,
+            has_leader_work: true,
             raft: raft::Options {
                 follows_link: true,
                 ..raft::Options::default()

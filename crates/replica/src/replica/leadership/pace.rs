@@ -40,13 +40,19 @@ pub(crate) struct Pace {
     pub(super) failover: Option<Failover>,
     /// See [`crate::Config::fixes_lease`].
     fixes_lease: bool,
+    pub(super) has_leader_work: bool,
 }
 
 impl Pace {
-    pub(crate) fn new(failover: Option<Failover>, fixes_lease: bool) -> Pace {
+    pub(crate) fn new(
+        failover: Option<Failover>,
+        fixes_lease: bool,
+        has_leader_work: bool,
+    ) -> Pace {
         Pace {
             failover,
             fixes_lease,
+            has_leader_work,
             ..Pace::default()
         }
     }

@@ -94,8 +94,8 @@ impl Replica {
 
     /// Services and locks have their own times to live, so a longer lease would only delay their failover.
     pub(super) fn depends_on_lease(&self) -> bool {
-        self.split_brain.refounds()
-            || matches!(self.interest(), Interest::Watching | Interest::Working)
+        let is_interested = matches!(self.interest(), Interest::Watching | Interest::Working);
+        self.split_brain.refounds() || (self.pace.has_leader_work && is_interested)
     }
 
     /// Looks for a silence that the leader has survived.
@@ -109,7 +109,8 @@ impl Replica {
                 && self.endpoint.peers.incarnation(key) == incarnation
         };
         let returned = self.pace.stalls.predecessor.filter(is_back);
-        let is_long = lease > self.short_lease();
+        // A cluster starts with the default lease, which may be longer than its failover time asks for.
+        let is_long = lease > self.short_lease() && raft.settings().recorded_source.is_some();
 
         let stalls = &mut self.pace.stalls;
         // A follower is not told why the lease has grown, and is to keep it if it becomes the leader.
