@@ -26,6 +26,7 @@ async function pair(t, options, url = broker.url) {
   t.after(() => Promise.all(nodes.map((node) => node.stop())));
   const isWhole = () => nodes.every((node) => node.status().voters.length === 2);
   await until('the best of two voters leads', () => isWhole() && nodes[0].isLeader(), 60_000);
+  assert.ok(nodes[0].status().lease >= 1_000, 'in milliseconds');
   return nodes;
 }
 

@@ -19,6 +19,7 @@ def keeps_lead(node):
 
 def wait_until_best_leads(best):
     until("the best of two voters leads", lambda: best.is_leader() and len(best.status().voters) == 2, 60)
+    assert 1 <= best.status().lease < 100, "in seconds"
 
 
 @pytest.fixture

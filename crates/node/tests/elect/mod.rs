@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use raft_over_mqtt::testing::TestCluster;
 use raft_over_mqtt::{ErrorKind, NodeBuilder, RaftNode};
-use testkit::{Broker, TempDir};
+use testkit::{Broker, SlowPath, TempDir};
 use tokio::sync::oneshot;
 
 use crate::common::{NAMES, SOON, mqtt, start_all, until, voter, within};
@@ -161,6 +161,25 @@ async fn work_goes_on_through_a_restart_of_the_broker_with_a_long_failover_time(
         .unwrap();
     let _ = restarted.send(());
     assert!(!lost.await.unwrap(), "the leader's work was dropped");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn over_a_distant_broker_the_lease_is_long_and_the_log_says_why() {
+    let (mut broker, dir) = (Broker::start(), testkit::temp_dir());
+    let url = SlowPath::to(broker.port(), Duration::from_millis(40)).url();
+    let node = electing(&url, "gw-1", &dir).start().await.unwrap();
+    let leadership = within(2 * SOON, node.leadership()).await.unwrap();
+    let is_long = || node.status().lease >= Some(Duration::from_secs(5));
+    until(SOON, "the long lease", is_long).await;
+    let mut lines = node.log_lines(0).into_iter().map(|line| line.message);
+    assert!(lines.any(|it| it.contains("round trip to the broker") && it.contains("`failover`")));
+    if testkit::is_full() {
+        broker.terminate();
+        until(SOON, "the outage", || !node.status().connected).await;
+        broker.restart();
+        let lost = tokio::time::timeout(Duration::from_secs(6), leadership.lost());
+        assert!(lost.await.is_err(), "the leader's work was dropped");
+    }
 }
 
 #[tokio::test]

@@ -59,8 +59,8 @@ struct Session {
     heartbeats: VecDeque<Time>,
     /// The newest heartbeat that has passed it.
     passed: Option<Time>,
-    /// The leader that was asked whether it is exclusive.
-    asked: Option<NodeKey>,
+    /// The leader that was asked whether it is exclusive, and when.
+    asked: Option<(NodeKey, Time)>,
 }
 
 impl Contact {
@@ -100,17 +100,16 @@ impl Contact {
             session.quiet_since = Some(node.now);
         }
         let with_others = node.raft.filter(|_| !node.votes_alone());
-        let heard_until = session
-            .heard_until
-            .max(with_others.and_then(Raft::confirmed_at));
+        let by_quorum = with_others.and_then(Raft::confirmed_at);
+        let heard_until = session.heard_until.max(by_quorum);
         session.heard_until = heard_until;
         let alive_at = heard_until.max(with_others.and_then(Raft::contact_at));
         session.alive_at = session.alive_at.max(alive_at.unwrap_or_default());
 
         let listens_until = self.listens_until(node);
         let session = &mut self.session;
-        let heartbeats = &mut session.heartbeats;
-        while let Some(at) = heartbeats.pop_front_if(|at| Some(*at) <= heard_until) {
+        let (heartbeats, through) = (&mut session.heartbeats, session.passed.max(by_quorum));
+        while let Some(at) = heartbeats.pop_front_if(|at| Some(*at) <= through) {
             session.passed = Some(at);
         }
         if self.confirmed.is_some() || heard_until >= listens_until {
@@ -134,9 +133,7 @@ impl Contact {
             return None;
         }
         let due = [self.listening_probe_at(node), self.renewal_probe_at(node)];
-        // The first heartbeat of a session follows that session's first probe, and so needs a later one.
-        let earliest = self.session.started_at + HEARTBEAT_RESOLUTION;
-        due.into_iter().flatten().min().map(|at| at.max(earliest))
+        due.into_iter().flatten().min()
     }
 
     /// A node that may soon lead probes while it listens, to notice lost messages, and once more when its wait ends.
@@ -171,7 +168,7 @@ impl Contact {
         let is_waiting = self.listens_until(node).is_some_and(|at| node.now < at);
         let asks = is_waiting && self.sessions == 1 && node.is_member(node.key) && !node.leads();
         let leader = node.raft?.leader().filter(|_| asks);
-        leader.filter(|key| self.session.asked != Some(*key))
+        leader.filter(|key| self.session.asked.is_none_or(|(asked, _)| asked != *key))
     }
 }
 
@@ -198,12 +195,18 @@ impl SplitBrain {
         }
     }
 
-    /// A probe that was sent at `sent_at` has come back.
-    pub(crate) fn on_echo(&mut self, sent_at: Time) {
+    /// The heartbeat that a probe would confirm if it were sent now.
+    pub(crate) fn unconfirmed_heartbeat(&self) -> Option<Time> {
+        self.contact.as_ref()?.session.heartbeats.back().copied()
+    }
+
+    /// A probe has come back that was sent at `sent_at`, after this heartbeat.
+    pub(crate) fn on_echo(&mut self, sent_at: Time, heartbeat: Option<Time>) {
         if let Some(Contact { session, .. }) = &mut self.contact
-            && sent_at > session.started_at
+            && sent_at >= session.started_at
         {
             session.heard_until = session.heard_until.max(Some(sent_at));
+            session.passed = session.passed.max(heartbeat);
         }
     }
 
@@ -228,16 +231,16 @@ impl SplitBrain {
     /// A leader of this cluster has released its lease, after it received a message that this node sent at `since`.
     pub(crate) fn on_lease_released(&mut self, since: Time) {
         if let Some(Contact { session, .. }) = &mut self.contact {
-            session.quiet_since.take_if(|_| since >= session.started_at);
+            session.quiet_since.take_if(|at| *at <= since);
         }
     }
 
     /// A node says that it is the exclusive leader.
     pub(crate) fn on_exclusive_leader(&mut self, leader: NodeKey) {
         if let Some(Contact { session, .. }) = &mut self.contact
-            && session.asked == Some(leader)
+            && let Some((_, since)) = session.asked.filter(|(asked, _)| *asked == leader)
         {
-            session.quiet_since = None;
+            session.quiet_since.take_if(|at| *at <= since);
         }
     }
 
@@ -258,7 +261,7 @@ impl SplitBrain {
         }
         contact.update(node);
         if let Some(leader) = contact.leader_to_ask(node) {
-            contact.session.asked = Some(leader);
+            contact.session.asked = Some((leader, node.now));
             self.actions.push(Action::AskStatus(leader));
         }
         if contact.probe_at(node).is_some_and(|at| node.now >= at) {

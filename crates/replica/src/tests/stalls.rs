@@ -181,6 +181,15 @@ fn a_leader_resumes_at_once_after_a_lapse_that_is_shorter_than_a_founders_wait()
 }
 
 #[test]
+fn a_sole_voter_leads_again_after_its_link_has_become_very_slow() {
+    let mut fleet = settled(elect, 1, 1);
+    let round_trips = &mut fleet.world.delays.round_trips;
+    round_trips.insert("a".to_owned(), 2_500 * MS);
+    fleet.run(30);
+    assert!(keeps_leading(&mut fleet, 30 * SECOND));
+}
+
+#[test]
 fn a_member_that_has_just_joined_takes_over_within_the_short_lease() {
     let mut fleet = settled(elect, 1, 1);
     fleet.start("b");
@@ -257,6 +266,8 @@ fn a_failover_time_is_used_for_the_lease_on_a_distant_link_and_is_kept() {
     }
     let nearby = settled(|config| with_failover(config, 10), 3, 1);
     assert_eq!(lease(&nearby), 2_787 * MS);
+    let nearby = settled(|config| with_failover(config, 3), 3, 1);
+    assert_eq!(lease(&nearby), 737 * MS);
 }
 
 #[test]
@@ -280,6 +291,12 @@ fn a_failover_time_that_is_too_short_for_the_stalls_is_named_once() {
 
 #[test]
 fn without_elect_the_lease_grows_only_for_a_program_that_uses_it() {
+    let mut fleet = settled(|config| config.has_leader_work = false, 3, 80);
+    let watches = Input::SetInterest(Interest::Watching);
+    fleet.world.step(&name("a"), vec![watches]);
+    fleet.run(1);
+    assert_eq!(lease(&fleet), SECOND);
+
     let mut fleet = settled(|_| {}, 3, 80);
     assert_eq!(lease(&fleet), SECOND);
     let works = Input::SetInterest(Interest::Working);

@@ -261,7 +261,8 @@ impl World {
         }
         self.kill_broker(0, Retained::Kept, 20 * SECOND);
         self.run_until(self.now + 20 * SECOND);
-        let bound = 2 * failover.map_or(5 * SECOND, |time| time.as_micros() as Micros);
+        // Nodes take up to 5 s to reconnect, and then listen for the longest lease.
+        let bound = 2 * failover.map_or(7 * SECOND, |time| time.as_micros() as Micros);
         self.await_leader(bound, "the best node, after a long outage", |host| {
             host == best
         });

@@ -27,15 +27,16 @@ const MEASURE_TIMEOUTS: u32 = 30;
 /// The longest interval while a slow link lengthens the timeouts, so that they shrink soon after it has recovered.
 const SLOW_LINK_INTERVAL: Duration = Duration::from_secs(60);
 
-/// How many probes are awaited at once, and for how long. The oldest is given up first.
-const MAX_PROBES: usize = 4;
+/// How many probes are awaited at once, and for how long. The oldest is given up first. A sole voter of `elect` sends
+/// one after each heartbeat.
+const MAX_PROBES: usize = 32;
 const LONGEST_ROUND_TRIP: Duration = Duration::from_secs(10);
 
 /// This node's probes for other processes of its name.
 #[derive(Default)]
 pub(crate) struct NameProbe {
-    /// The probes that are under way, oldest first, and when each was sent.
-    probes: VecDeque<(Bytes, Time)>,
+    /// The probes that are under way, oldest first.
+    probes: VecDeque<Probe>,
     /// When to measure the round trip again.
     probe_at: Time,
     /// When the last probe was sent.
@@ -46,6 +47,13 @@ pub(crate) struct NameProbe {
     reprobing: Option<Time>,
     /// After a time without any broker: until when a process that asks for our name may have been there first.
     yields_until: Option<Time>,
+}
+
+struct Probe {
+    frame: Bytes,
+    sent_at: Time,
+    /// The last heartbeat before it.
+    heartbeat: Option<Time>,
 }
 
 impl NameProbe {
@@ -97,7 +105,11 @@ impl Replica {
             self.name_probe.probes.pop_front();
         }
         let frame = self.endpoint.last_out().cloned().unwrap_or_default();
-        self.name_probe.probes.push_back((frame, self.now));
+        self.name_probe.probes.push_back(Probe {
+            frame,
+            sent_at: self.now,
+            heartbeat: self.split_brain.unconfirmed_heartbeat(),
+        });
         self.name_probe.probed_at = self.now;
         self.name_probe.probe_at =
             self.now + MEASURE_INTERVAL.max(MEASURE_TIMEOUTS * self.options.election_timeout);
@@ -174,15 +186,17 @@ impl Replica {
             .name_probe
             .probes
             .iter()
-            .position(|(probe, _)| probe == frame)
+            .position(|probe| probe.frame == frame)
         else {
             return;
         };
-        let sent_at = self.name_probe.probes[place].1;
+        let Probe {
+            sent_at, heartbeat, ..
+        } = self.name_probe.probes[place];
         let took = self.now.since(sent_at);
-        self.split_brain.on_echo(sent_at);
-        if let Some((_, lost)) = self.name_probe.probes.range(..place).next_back() {
-            self.split_brain.on_probe_lost(*lost, self.now);
+        self.split_brain.on_echo(sent_at, heartbeat);
+        if let Some(lost) = self.name_probe.probes.range(..place).next_back() {
+            self.split_brain.on_probe_lost(lost.sent_at, self.now);
         }
         self.name_probe.probes.drain(..=place);
         if took < LONGEST_ROUND_TRIP {
@@ -204,8 +218,8 @@ impl Replica {
             .probes
             .front()
             .filter(|_| self.pace.broker.is_zero());
-        first.map_or(Duration::ZERO, |(_, at)| {
-            self.now.since(*at).min(PROBE_GIVEN_UP)
+        first.map_or(Duration::ZERO, |probe| {
+            self.now.since(probe.sent_at).min(PROBE_GIVEN_UP)
         })
     }
 
