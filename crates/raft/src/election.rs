@@ -342,14 +342,14 @@ impl Raft {
 
     /// A leader stands again, in a term above `floor`. Voters grant that as they do a transfer.
     pub(crate) fn on_skip_terms(&mut self, floor: Term) {
-        if !self.leads() || floor < self.term() {
+        let State::Leader(leadership) = &self.state else {
+            return;
+        };
+        if floor < self.term() {
             return;
         }
-        // An exclusive leader has only its own lease to wait for, so it releases that to itself.
-        let released = self
-            .lease()
-            .filter(|_| self.is_exclusive())
-            .map(|lease| lease.epoch);
+        // Once all older leases have ended, only its own would be left to wait for.
+        let released = (self.now >= leadership.exclusive_from).then_some(leadership.epoch);
         self.become_follower_in(floor.next());
         self.campaign(true, released);
     }
