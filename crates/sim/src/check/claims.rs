@@ -115,11 +115,14 @@ impl Claims {
     fn has_waited(&self, term: Term, now: Time, conduct: &Conduct) -> bool {
         let won = &self.won[&term];
         let before = won.epoch.term;
-        let follows_itself =
-            before < term && self.won.get(&before).is_some_and(|it| it.key == won.key);
+        let has_waited_before = || match self.won.get(&before) {
+            Some(earlier) => earlier.key == won.key && self.has_waited(before, won.at, conduct),
+            // A successor may win a term and leave it within one step, which no judge sees.
+            None => !conduct.released(won.key, before).is_empty(),
+        };
         now >= won.at + won.wait
             || conduct.released(won.key, term).contains(&won.epoch)
-            || (follows_itself && self.has_waited(before, won.at, conduct))
+            || (before < term && has_waited_before())
     }
 
     /// A claim came true from its beginning to its end.
