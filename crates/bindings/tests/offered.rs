@@ -44,6 +44,7 @@ builder.rs    requests            requests
 builder.rs    mirror              mirror
 builder.rs    one_session         oneSession
 builder.rs    opens_sessions      - for the dashboard of `mqraft`
+builder.rs    without_leader_work - for `mqraft`, whose services do not depend on the lease
 builder.rs    log_function        - `log_lines` has the same lines, with their levels
 node.rs       name                - the caller has it
 node.rs       passive             - the events and `status` use it
