@@ -136,6 +136,12 @@ impl Replica {
         }
         self.note_given_tokens();
         let shows_keys = self.hint_shows_keys();
+        // A leader that has had no answer yet may have missed another cluster's hint, and with it the highest term.
+        let is_unheard =
+            self.split_brain.refounds() && self.split_brain.passed_heartbeat().is_none();
+        if is_unheard && !shows_keys {
+            return;
+        }
         let told = self
             .board
             .published
