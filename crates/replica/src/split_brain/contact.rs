@@ -59,6 +59,8 @@ struct Session {
     heartbeats: VecDeque<Time>,
     /// The newest heartbeat that has passed it.
     passed: Option<Time>,
+    /// When the first one was confirmed. The leader then publishes its term (`replica/status/hint.rs`).
+    first_confirmed_at: Option<Time>,
     /// The leader that was asked whether it is exclusive, and when.
     asked: Option<(NodeKey, Time)>,
 }
@@ -112,7 +114,12 @@ impl Contact {
         while let Some(at) = heartbeats.pop_front_if(|at| Some(*at) <= through) {
             session.passed = Some(at);
         }
-        if self.confirmed.is_some() || heard_until >= listens_until {
+        if session.passed.is_some() {
+            session.first_confirmed_at.get_or_insert(node.now);
+        }
+        // No other node stores a sole voter's term, so the broker has to have it before the first claim.
+        let is_recorded = !node.votes_alone() || session.passed > session.first_confirmed_at;
+        if self.confirmed.is_some() || (heard_until >= listens_until && is_recorded) {
             let passed = session.passed.filter(|at| node.now < *at + longest_gap);
             self.confirmed = self.confirmed.max(passed);
         }
