@@ -101,7 +101,9 @@ impl Raft {
     pub fn quorum_timeout(&self) -> Duration {
         let mut timeout = self.election_timeout().max(self.quorum_patience);
         if self.is_recovering() {
-            timeout = timeout.max(self.lease_claim());
+            // Stepping down just as the followers return would cost an election timeout and another long lease.
+            let leases = 1 + u32::from(self.settings().has_long_lease());
+            timeout = timeout.max(leases * self.lease_claim());
         }
         let longest = PROBE_TIMEOUTS * self.options.election_timeout;
         let is_recent = |at: Time| self.now.since(at) < longest;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use replica::{LeaseReason, Limit, TooShort};
 
 pub(super) fn lease_changed(lease: Duration, reason: &LeaseReason) -> String {
-    let effect = "The work now outlasts short stalls, but a failover takes that long. To choose the time, give all nodes the same --failover";
+    let effect = "The work now outlasts short stalls, but a failover takes that long. The option --failover, equal on all nodes, limits that time";
     let why = match reason {
         LeaseReason::RoundTrip(time) => {
             format!(
@@ -41,7 +41,7 @@ pub(super) fn lease_changed(lease: Duration, reason: &LeaseReason) -> String {
 pub(super) fn lease_lapsed(stall: Duration, failover: Option<Duration>) -> String {
     let remedy = match failover {
         Some(time) => format!("set --failover {time:?} on all nodes"),
-        None => "use a longer --election-timeout for a new cluster, or leave it out".to_owned(),
+        None => "leave out --election-timeout, and run `mqraft settings --lease auto`".to_owned(),
     };
     format!(
         "the lease is too short for this link: the leader was alive but had no contact for {} ms, so its work was \

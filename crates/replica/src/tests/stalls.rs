@@ -121,6 +121,15 @@ fn over_a_distant_broker_the_work_outlasts_stalls_and_restarts_from_the_start() 
 }
 
 #[test]
+fn a_leader_keeps_its_term_through_a_restart_that_just_outlasts_the_long_lease() {
+    let mut fleet = settled(elect, 3, 300);
+    let term = fleet.world.node("a").replica.term();
+    assert!(!outlasts_restart(&mut fleet, 4_600 * MS));
+    assert_eq!(fleet.leaders(), ["a"]);
+    assert_eq!(fleet.world.node("a").replica.term(), term);
+}
+
+#[test]
 fn over_a_nearby_broker_only_the_first_stall_interrupts() {
     for (count, stalled) in sample(3, [(3, 1), (2, 2), (1, 1), (2, 1), (3, 3)]) {
         let mut fleet = settled(elect, count, 1);

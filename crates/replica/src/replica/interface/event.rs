@@ -99,7 +99,7 @@ pub enum Event {
     LeaseLapsed {
         /// How long the leader was silent.
         stall: Duration,
-        /// A failover time that would outlast it; `None` if the user has set the election timeout.
+        /// A failover time that would outlast it; `None` if the user has fixed the lease.
         failover: Option<Duration>,
     },
     /// A limit that a user has set is too short for the link or the disk.

@@ -130,7 +130,7 @@ impl Replica {
     }
 
     /// A leader keeps an operator's lease, and one that equals an election timeout that its user has set.
-    fn may_change_lease(&self, agreed: AgreedSettings) -> bool {
+    pub(super) fn may_change_lease(&self, agreed: AgreedSettings) -> bool {
         let is_operators = agreed.lease_source() == LeaseSource::Operator;
         self.is_starting_lease(agreed) || !(is_operators || self.is_set_timeout(agreed.settings))
     }

@@ -160,10 +160,9 @@ impl Replica {
         let warns = has_interrupted && self.depends_on_lease() && !self.may_lengthen_lease();
         if warns && !std::mem::replace(&mut self.pace.stalls.has_warned, true) {
             let timeout = length + length / 4;
-            let failover = self
-                .options
-                .follows_link
-                .then(|| Failover::with_election_timeout(timeout).time());
+            let agreed = self.raft.as_ref().map(Raft::settings);
+            let is_free = agreed.is_some_and(|agreed| self.may_change_lease(agreed));
+            let failover = is_free.then(|| Failover::with_election_timeout(timeout).time());
             self.event(Event::LeaseLapsed {
                 stall: length,
                 failover,
