@@ -545,6 +545,17 @@ fn a_claim_before_older_leases_end() {
         _ => unreachable!(),
     };
     let waited: Vec<usize> = firsts.into_iter().filter(first).collect();
+    // A leader that follows itself has only its own lease to wait for.
+    let follows_another = |pair: &&[usize]| match (&run.0[pair[0]].fact, &run.0[pair[1]].fact) {
+        (Fact::Claims(before), Fact::Claims(next)) => before.key != next.key,
+        _ => unreachable!(),
+    };
+    let claims = run.places(|f| matches!(f, Fact::Claims(_)));
+    let successors = claims.windows(2).filter(follows_another);
+    let waited: Vec<usize> = successors
+        .map(|pair| pair[1])
+        .filter(|at| waited.contains(at))
+        .collect();
     let at = waited[waited.len() / 2];
     let Fact::Claims(promise) = &mut run.0[at].fact else {
         unreachable!()
