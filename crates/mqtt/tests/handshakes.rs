@@ -7,7 +7,7 @@ use tokio::net::TcpListener;
 
 use crate::common::{options, start};
 
-/// What the other side does once the client has spoken.
+/// The reaction of the server to the first bytes of the client.
 #[derive(Clone, Copy, Debug)]
 enum Reaction<'a> {
     Reset,

@@ -74,7 +74,7 @@ pub(crate) fn subscriptions(filters: &[String], qos: Qos) -> Vec<(String, Qos)> 
     filters.iter().map(|filter| (filter.clone(), qos)).collect()
 }
 
-/// What a node subscribes to. Only statuses need QoS 1: a busy broker drops QoS 0 first, and nobody repeats a will.
+/// The subscriptions of a node. Only statuses need QoS 1: a busy broker drops QoS 0 first, and a will is sent only once.
 pub(crate) fn node_subscriptions(plan: &SessionPlan) -> Vec<(String, Qos)> {
     let [broadcasts, own, statuses, roll, own_roll] = plan.subscriptions();
     vec![

@@ -45,7 +45,7 @@ pub(super) struct Contact {
     probed_at: Time,
 }
 
-/// What is known of the current session with the broker.
+/// The state of the current session with the broker.
 #[derive(Default)]
 struct Session {
     started_at: Time,
