@@ -234,6 +234,11 @@ impl Publisher {
         self.link.is_resumed.load(Ordering::Relaxed)
     }
 
+    /// Whether the broker has sent nothing for several seconds after a ping, although the connection is not given up yet.
+    pub fn is_broker_silent(&self) -> bool {
+        self.link.is_silent.load(Ordering::Relaxed)
+    }
+
     /// Waits until it is worth retrying after [`PublishError::Full`]. Only one task may wait at a time.
     pub async fn room(&self) {
         self.queue().popped().await;

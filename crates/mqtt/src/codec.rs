@@ -157,6 +157,8 @@ pub(crate) struct Accepted {
     /// Whether the broker keeps retained messages, as far as it says (MQTT 5 only).
     pub(crate) retains: bool,
     pub(crate) session_present: bool,
+    /// Overrides our session expiry.
+    pub(crate) session_expiry_secs: Option<u32>,
     /// Overrides our keep alive.
     pub(crate) keep_alive_secs: Option<u16>,
 }
@@ -465,6 +467,7 @@ fn received_v5(packet: v5::Packet) -> Result<Received, DisconnectReason> {
 fn accepted(session_present: bool, properties: Option<&v5::ConnAckProperties>) -> Accepted {
     Accepted {
         session_present,
+        session_expiry_secs: properties.and_then(|properties| properties.session_expiry_interval),
         // Zero is a protocol error; one at a time is the careful reading of it.
         receive_maximum: properties
             .and_then(|properties| properties.receive_max)

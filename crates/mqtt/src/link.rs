@@ -74,6 +74,8 @@ pub enum Event {
         /// The id to acknowledge, if it came with QoS 1.
         packet_id: Option<u16>,
     },
+    /// The broker keeps the persistent session only for this time, which is less than [`crate::Persistence::expiry`].
+    ShorterExpiry(Duration),
     /// The inbound queue of a persistent session was full. No message follows: connect again to get the rest.
     Overflowed,
     /// The inbound queue of a persistent session had no room for messages with QoS 0.
@@ -146,6 +148,8 @@ pub(crate) struct Link {
     pub(crate) acks: Queue<PendingAck>,
     /// The flag Session Present of the latest CONNACK.
     pub(crate) is_resumed: AtomicBool,
+    /// The answer to a ping is overdue.
+    pub(crate) is_silent: AtomicBool,
     pub(crate) wanted: Subscriptions,
     pub(crate) inbound: Queue<Event>,
     /// The session that is up, or 0.
@@ -166,12 +170,17 @@ pub(crate) struct Link {
 }
 
 impl Link {
+    pub(crate) fn set_silent(&self, is_silent: bool) {
+        self.is_silent.store(is_silent, Ordering::Relaxed);
+    }
+
     pub(crate) fn new(options: &Options) -> Self {
         Self {
             outbound: Queue::new(options.outbound_queue, options.outbound_bytes),
             background: Queue::new(options.outbound_queue, options.outbound_bytes),
             acks: Queue::new(usize::MAX, usize::MAX),
             is_resumed: AtomicBool::new(false),
+            is_silent: AtomicBool::new(false),
             wanted: Subscriptions::default(),
             inbound: Queue::new(options.inbound_queue, options.inbound_bytes),
             epoch: AtomicU64::new(0),
@@ -276,6 +285,7 @@ impl Weight for Event {
             }
             Self::Oversized { topic, .. } => topic.len() + ITEM_OVERHEAD,
             Self::Connected { .. }
+            | Self::ShorterExpiry(_)
             | Self::Overflowed
             | Self::Dropped { .. }
             | Self::NothingRetained { .. }

@@ -6,20 +6,15 @@
 //! The broker's own PUBACKs share one stream with its messages, so a connection that stopped reading would never see
 //! them. When the inbound queue is full, messages are therefore discarded unacknowledged, and left to the next connection.
 
+use std::collections::HashSet;
 use std::time::Duration;
 
 use crate::codec::Protocol;
-use crate::link::{Event, Link, Stop};
+use crate::link::{Event, Link};
 use crate::queue::Weight;
 
 /// How many messages the broker may send ahead of our PUBACKs (MQTT 5). It is also Mosquitto's default for 3.1.1.
 pub(crate) const WINDOW: u16 = 20;
-
-/// More unread messages than this show that the broker ignores the window. NATS stays just below.
-const FLOOD: usize = 1_024;
-
-/// How many PUBACKs are sent at once during a flood. It must exceed `WINDOW * (WINDOW + 1) / 2`.
-const FLOOD_BATCH: usize = 256;
 
 /// The settings of a persistent session. See [`Options::persistence`](crate::Options::persistence).
 #[derive(Clone, Copy, Debug)]
@@ -51,9 +46,8 @@ pub(crate) struct Persistent {
     /// A session of MQTT 3.1.1 was resumed, and no SUBACK has come yet, so messages come from the broker's queue. aedes
     /// sends those without the DUP flag, and with the RETAIN flag of their publisher.
     is_resuming: bool,
-    /// The PUBACKs that are held back during a flood, oldest first.
-    held: Vec<u16>,
-    was_flooded: bool,
+    /// The packet ids of the messages that the caller has got, and whose PUBACKs have not been sent.
+    unacknowledged: HashSet<u16>,
     has_overflowed: bool,
     /// QoS 0 messages that did not fit.
     lost: u64,
@@ -77,25 +71,15 @@ impl Persistent {
     }
 
     /// Returns the packets to acknowledge now, given that the broker has answered the first `answered` publishes.
-    ///
-    /// Mosquitto 2.0.11 answers a PUBACK with a whole window of messages, less the number of older ones that are still
-    /// unacknowledged. It would soon have its entire queue in flight, and stall for all clients while it sends that. So a
-    /// broker that floods gets its PUBACKs in batches, newest first, which releases fewer messages than it acknowledges.
+    /// They are in the order of their arrival [MQTT-4.6.0-2].
     pub(crate) fn due_acks(&mut self, link: &Link, answered: u64) -> Vec<u16> {
         let accepted = self.failed.map_or(answered, |first| first.min(answered));
+        let mut due = Vec::new();
         while let Some(ack) = link.acks.pop_if(|ack| ack.after <= accepted) {
-            self.held.push(ack.packet_id);
+            self.unacknowledged.remove(&ack.packet_id);
+            due.push(ack.packet_id);
         }
-        let is_flooded = link.inbound.len() > FLOOD;
-        self.was_flooded |= is_flooded;
-        let is_ending = self.has_failed() || !matches!(*link.stop.borrow(), Stop::Run);
-        if is_flooded && !is_ending && self.held.len() < FLOOD_BATCH {
-            return Vec::new();
-        }
-        if self.was_flooded {
-            self.held.reverse();
-        }
-        std::mem::take(&mut self.held)
+        due
     }
 
     /// Queues an event for the caller without ever waiting for room.
@@ -107,22 +91,27 @@ impl Persistent {
             Event::Subscribed { .. } => self.is_resuming = false,
             _ => {}
         }
-        let will_be_repeated = match &event {
-            Event::Message(message) => message.packet_id.is_some(),
-            Event::Oversized { packet_id, .. } => packet_id.is_some(),
+        let (packet_id, may_be_repeat) = match &event {
+            Event::Message(message) => (message.packet_id, message.duplicate),
+            Event::Oversized { packet_id, .. } => (*packet_id, true),
             _ => return link.inbound.push_over(event),
         };
-        if self.has_overflowed || link.offer(event).is_ok() {
+        // NATS and EMQX send a message again on the same connection if its PUBACK takes long.
+        let is_waiting = packet_id.is_some_and(|id| !self.unacknowledged.insert(id));
+        if is_waiting && may_be_repeat {
             return;
         }
-        if will_be_repeated {
-            self.has_overflowed = true;
-            link.inbound.push_over(Event::Overflowed);
-        } else {
+        if !self.has_overflowed && link.offer(event).is_ok() {
+            return;
+        }
+        if packet_id.is_none() {
             self.lost += 1;
             if self.lost.is_power_of_two() {
                 link.inbound.push_over(Event::Dropped { total: self.lost });
             }
+        } else if !self.has_overflowed {
+            self.has_overflowed = true;
+            link.inbound.push_over(Event::Overflowed);
         }
     }
 }

@@ -6,6 +6,9 @@ use tokio::time::Instant;
 
 use crate::options::Options;
 
+/// After this time without an answer to a ping, the broker counts as silent.
+const SILENCE: Duration = Duration::from_secs(5);
+
 /// When the broker last sent something, and when this session last did.
 pub(crate) struct ProgressClock {
     progress_timeout: Duration,
@@ -16,6 +19,8 @@ pub(crate) struct ProgressClock {
     spoke: Instant,
     /// The last PINGREQ since `heard`.
     probed: Option<Instant>,
+    /// The first PINGREQ since `heard`, including those for the keep-alive.
+    pinged: Option<Instant>,
 }
 
 pub(crate) enum Progress {
@@ -34,12 +39,21 @@ impl ProgressClock {
             heard: now,
             spoke: now,
             probed: None,
+            pinged: None,
         }
     }
 
     pub(crate) fn heard(&mut self) {
         self.heard = Instant::now();
-        self.probed = None;
+        (self.probed, self.pinged) = (None, None);
+    }
+
+    pub(crate) fn on_ping(&mut self) {
+        self.pinged.get_or_insert_with(Instant::now);
+    }
+
+    pub(crate) fn is_silent(&self) -> bool {
+        self.pinged.is_some_and(|at| at.elapsed() >= SILENCE)
     }
 
     pub(crate) fn spoke(&mut self) {

@@ -502,3 +502,56 @@ async fn a_queued_message_with_its_publishers_flags_is_an_ordinary_redelivery() 
     socket.write_u32(0x6202_0007).await.unwrap();
     assert_eq!(socket.read_u32().await.unwrap(), 0x7002_0007, "PUBCOMP");
 }
+
+/// Connects with a persistent session to a broker that sends `bytes`, beginning with its CONNACK.
+async fn persistent_session(
+    version: Version,
+    bytes: &[u8],
+) -> (mqtt::Publisher, mqtt::Events, tokio::net::TcpStream) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let mut options = options(&format!("mqtt://{}", listener.local_addr().unwrap()));
+    (options.version, options.inbound_queue) = (version, usize::MAX);
+    options.keep_alive = 10 * DEADLINE;
+    options.persistence = Some(mqtt::Persistence {
+        expiry: DEADLINE,
+        max_incoming: 1_024,
+    });
+    let setup = |_| mqtt::SessionSetup::without_will("client", Vec::new());
+    let (publisher, mut events) = mqtt::connect(options, setup).unwrap();
+    let (mut socket, _) = listener.accept().await.unwrap();
+    read_packet(&mut socket).await;
+    socket.write_all(bytes).await.unwrap();
+    assert_matches!(events.next().await, Some(Event::Connected { .. }));
+    (publisher, events, socket)
+}
+
+#[tokio::test]
+async fn a_flood_is_acknowledged_in_order_and_its_retransmissions_are_ignored() {
+    let publish = |flags: u8, id: u16| [flags, 5, 0, 1, b'a', (id >> 8) as u8, id as u8];
+    let mut bytes = vec![0x20, 2, 0, 0];
+    bytes.extend((1..=2_000).flat_map(|id| [publish(0x32, id), publish(0x3a, id)].concat()));
+    let (publisher, mut events, mut socket) = persistent_session(Version::V311, &bytes).await;
+    socket.write_all(&publish(0x32, 2_001)).await.unwrap();
+    let mut next_id = async || match tokio::time::timeout(DEADLINE, events.next()).await {
+        Ok(Some(Event::Message(message))) => message.packet_id.unwrap(),
+        other => panic!("{other:?}"),
+    };
+    for id in 1..=2_001 {
+        assert_eq!(next_id().await, id);
+    }
+    (1..=2_001).for_each(|id| publisher.acknowledge(id));
+    for id in 1..=2_001 {
+        assert_eq!(socket.read_u32().await.unwrap(), 0x4002_0000 + id);
+    }
+    // An id that was acknowledged may belong to a new message.
+    socket.write_all(&publish(0x3a, 1)).await.unwrap();
+    assert_eq!(next_id().await, 1);
+}
+
+#[tokio::test]
+async fn a_shorter_session_expiry_is_reported() {
+    let connack = [0x20, 8, 0, 0, 5, 0x11, 0, 0, 0, 2];
+    let (_publisher, mut events, _socket) = persistent_session(Version::V5, &connack).await;
+    let event = tokio::time::timeout(DEADLINE, events.next()).await.unwrap();
+    assert_matches!(event, Some(Event::ShorterExpiry(time)) if time.as_secs() == 2);
+}

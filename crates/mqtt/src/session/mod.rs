@@ -283,6 +283,12 @@ impl Session {
         self.max_in_flight = usize::from(accepted.receive_maximum).min(MAX_IN_FLIGHT);
         self.max_qos = accepted.max_qos;
         self.is_resumed = accepted.session_present;
+        if let Some((granted, asked)) = accepted.session_expiry_secs.zip(self.codec.session_expiry)
+            && granted < asked
+        {
+            let expiry = Duration::from_secs(granted.into());
+            self.undelivered.push_back(Event::ShorterExpiry(expiry));
+        }
         self.announces_retain = accepted.retains;
         self.retains &= accepted.retains;
         self.limit.on_connected(accepted.max_packet);
@@ -389,6 +395,7 @@ impl Session {
 
     /// Does everything that needs no waiting.
     fn advance(&mut self, link: &Link) -> Result<(), DisconnectReason> {
+        link.set_silent(self.clock.is_silent());
         self.tell_limit(link);
         self.deliver(link);
         while !self.is_blocked() {
@@ -687,6 +694,7 @@ impl Session {
         self.codec.pingreq(&mut self.tx);
         self.time(Awaited::PingResp);
         self.limit.on_ping();
+        self.clock.on_ping();
         self.window.on_ping(Instant::now());
     }
 
