@@ -78,6 +78,19 @@ export function drawProblems({ problems = [], isLive }) {
   });
 }
 
+export function drawConsumers({ cluster, isLive }) {
+  const consumers = (isLive && cluster?.consumers) || [];
+  find("#consumers").hidden = consumers.length === 0;
+  list(find("#consumers .tiles"), consumers, ({ name }) => name, ({ name, state, node, handled, lost, idle_ms }) => {
+    const lines = [
+      node ? `${state} on ${node}` : state,
+      `${number(handled)} handled, ${number(lost)} lost`,
+      idle_ms === null ? "no message yet" : `last message ${ago(Date.now() - idle_ms)} ago`,
+    ];
+    return make("div", { class: "tile" }, make("h3", {}, name), make("ul", {}, ...lines.map((line) => make("li", {}, line))));
+  });
+}
+
 const RANKS = { voter: 1, witness: 2, learner: 3, observer: 4 };
 
 const rank = (node) => (node.leads ? 0 : RANKS[node.part] ?? 5);

@@ -1,7 +1,7 @@
 // The dashboard: takes what the server sends and draws what has changed.
 
 import { ask } from "./ask.js";
-import { drawNodes, drawProblems, drawQueues, drawSummary, drawTimeline, drawTitle, showMoreNodes } from "./cluster.js";
+import { drawConsumers, drawNodes, drawProblems, drawQueues, drawSummary, drawTimeline, drawTitle, showMoreNodes } from "./cluster.js";
 import { find, write } from "./dom.js";
 import { drawKeys, readAgain, readKeys, readLeases, retryKeys } from "./keys.js";
 import { follow, request } from "./server.js";
@@ -27,6 +27,7 @@ function draw(...parts) {
     if (view.isLive && view.cluster?.connected === false) view.unknown = "no broker is reachable from here";
     if (any("cluster", "services", "operator", "known")) drawServices(view);
     if (any("cluster", "timeline", "services", "operator", "known")) drawSummary(view);
+    if (any("cluster", "known")) drawConsumers(view);
     if (any("problems", "known")) drawProblems(view);
     if (any("nodes", "known")) drawNodes(view);
     if (any("timeline")) drawTimeline(view);

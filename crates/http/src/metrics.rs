@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 
 use hyper::StatusCode;
 use raft_over_mqtt::admin::{ClusterLevel, ClusterVerdict, Durations, Metrics};
+use raft_over_mqtt::messaging::ConsumerStatus;
 use raft_over_mqtt::presence::LEGACY_ROLE;
 use raft_over_mqtt::service::{ServiceStatus, StandbyState};
 use raft_over_mqtt::{Client, RaftNode, Role, Status};
@@ -108,6 +109,7 @@ impl Sampler {
         );
         services(&mut page, known.as_deref().ok());
         if let Ok(Ok(facts)) = facts {
+            consumers(&mut page, &facts.consumers);
             verdict(&mut page, &judge(facts, known.as_deref().ok()));
         }
         let content_type = "text/plain; version=0.0.4; charset=utf-8";
@@ -287,6 +289,45 @@ fn verdict(page: &mut Page, verdict: &ClusterVerdict) {
             }
         }
     }
+}
+
+fn consumers(page: &mut Page, consumers: &[ConsumerStatus]) {
+    let mut series = |name, help, kind, value: fn(&ConsumerStatus) -> Option<f64>| {
+        page.head(name, help, kind);
+        for consumer in consumers {
+            let labels = [
+                ("name", &*consumer.name),
+                ("node", consumer.node.as_deref().unwrap_or_default()),
+            ];
+            if let Some(value) = value(consumer) {
+                page.sample(name, &labels, value);
+            }
+        }
+    };
+    series(
+        "mqraft_consumer_ok",
+        "Whether `mqraft status` finds no problem with the consumer.",
+        "gauge",
+        |it| Some(it.problem.is_none().into()),
+    );
+    series(
+        "mqraft_consumer_handled_total",
+        "Messages that the leader's process has handled.",
+        "counter",
+        |it| Some(it.handled as f64),
+    );
+    series(
+        "mqraft_consumer_lost_total",
+        "Messages that are known to be lost, under all leaders.",
+        "counter",
+        |it| Some(it.lost as f64),
+    );
+    series(
+        "mqraft_consumer_idle_seconds",
+        "The time since the leader last finished a message.",
+        "gauge",
+        |it| Some(it.idle_ms? as f64 / 1e3),
+    );
 }
 
 /// `known`: the services, if a majority has confirmed them.

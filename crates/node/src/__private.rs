@@ -19,7 +19,7 @@ pub use crate::terms::{Language, in_own_terms};
 pub use ::integrations::{Data, MAX_REQUEST as MAX_JSON_REQUEST, TransactionDocument};
 pub use ::service::{CheckRules, SERVICES, Tally, short_line};
 pub use mqtt::input;
-pub use replica::{Excess, Queue, Survey, reserved, utc};
+pub use replica::{Excess, KEEP_SESSIONS, Queue, Survey, reserved, utc};
 pub use store::leave_to_owner;
 pub use tokio::sync::watch;
 

@@ -2,7 +2,7 @@
 //!
 //! These are the types behind the commands of `mqraft`. The calls are methods of [`RaftNode`](crate::RaftNode) and
 //! [`Client`](crate::Client), except for the functions here that work on files. To find out whether the cluster is
-//! well, call [`RaftNode::cluster_facts`](crate::RaftNode::cluster_facts).
+//! well, call [`RaftNode::health`](crate::RaftNode::health).
 //!
 //! ```no_run
 //! use raft_over_mqtt::admin;
@@ -33,6 +33,7 @@ pub use replica::{
 pub use crate::files::archive::{
     NewCluster, Recovery, read_snapshot, recover, restore_snapshot, write_snapshot,
 };
+pub use crate::handle::health::Health;
 pub use crate::handle::status::{Broker, LegacyLed, LegacyStatus};
 pub use crate::integrations::withdraw::remove_from_home_assistant;
 pub use crate::log::history::LogLine;

@@ -106,7 +106,7 @@ impl Metric {
     /// Published by a node whose work has failed. It is worse than [`Metric::STEPPED_DOWN`].
     pub const FAILED: Metric = Metric(1e308);
 
-    /// The rank of a node without work, between the two above. It is never published.
+    /// The rank of a node without work, between the two above. Only a node that lacks some of the work publishes it.
     #[doc(hidden)]
     pub const IDLE: Metric = Metric(5e307);
 
@@ -144,10 +144,11 @@ impl Metric {
         self.0.to_bits() != 0
     }
 
-    /// Returns the meaning of a reserved metric: "stepped down" or "failed".
+    /// Returns the meaning of a reserved metric: "stepped down", "lacks work" or "failed".
     pub fn meaning(self) -> Option<&'static str> {
         let reserved = [
             (Metric::STEPPED_DOWN, "stepped down"),
+            (Metric::IDLE, "lacks work"),
             (Metric::FAILED, "failed"),
         ];
         reserved

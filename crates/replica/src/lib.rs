@@ -19,6 +19,7 @@
 
 mod client;
 mod clock;
+pub mod consumer;
 mod failover;
 mod formation;
 #[cfg(fuzzing)]
@@ -82,16 +83,17 @@ pub use protocol::topic::{
 };
 pub use protocol::wire::local;
 pub use protocol::wire::{
-    Answer, Change, Excess, Export, Formation, GatherHint, Gatherings, Holds, LeaseChoice, MAX_KEY,
-    MAX_TRANSACTION, MAX_VALUE, Member, MemberOperation, Members, NodeFacts, NodeReport,
-    NodeStatus, Operation, Origin, PairStatus, Path, Paths, Problem, Reading, Reply, Request,
-    RequestError, Save, SavedMeta, Tiebreaker, Transfer, Value, Write, Written, full, key_fits,
-    value_fits,
+    Answer, Change, ConsumerStatus, Excess, Export, Formation, GatherHint, Gatherings, Holds,
+    LeaseChoice, MAX_KEY, MAX_TRANSACTION, MAX_VALUE, Member, MemberOperation, Members, NodeFacts,
+    NodeReport, NodeStatus, Operation, Origin, PairStatus, Path, Paths, Problem, Reading, Reply,
+    Request, RequestError, Save, SavedMeta, Tiebreaker, Transfer, Value, Write, Written, full,
+    key_fits, value_fits,
 };
 pub use replica::{
-    Autopilot, Availability, Backlog, Bequest, Config, Effect, Environment, Event, HandOver, Input,
-    LeaderTask, LeaseReason, Limit, Part, RecordLease, Replica, Sizes, StartError, StopReason,
-    TaskEnd, TooShort, TransferReason, VoterState, Work, WorkEnd, WorkHistory, WorkRecord, WriteId,
+    Autopilot, Availability, Backlog, Bequest, Config, ConsumerProgress, Effect, Environment,
+    Event, HandOver, Input, KEEP_SESSIONS, LeaderTask, LeaseReason, Limit, Part, RecordLease,
+    Replica, Sizes, StartError, Step, StopReason, TaskEnd, TooShort, TransferReason, VoterState,
+    Work, WorkEnd, WorkHistory, WorkRecord, WorkSummary, WriteId,
 };
 pub use service_records::ServiceRecords;
 pub use trouble::{Trouble, Undecided};

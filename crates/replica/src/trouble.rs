@@ -296,6 +296,10 @@ pub enum Trouble {
     },
     /// The program has restarted its work after a failure, and the back-off has not passed.
     WorkFailedLately,
+    /// A part of the work has failed, and the program has not started it again.
+    WorkPartlyFailed,
+    /// A consumer is missing or stuck.
+    Consumer(Problem),
     /// The disk finishes no write.
     HungDisk,
     /// The disk still takes what the log needs, and may soon not.
@@ -676,11 +680,17 @@ impl Trouble {
                 "its work has failed lately, so for up to 5 min it leads only if no other node can",
                 "Look for the cause in the program's log",
             ),
+            Trouble::WorkPartlyFailed => Problem::new(
+                "a part of its work has failed, so it leads only if no other node can do more",
+                "Look for the cause in the program's log, and start that work again",
+            ),
             Trouble::HungDisk => Problem::new(
                 "the disk with the data directory has not finished a write for 10 s: this node confirms nothing meanwhile, so its vote is missing",
                 "Check the disk or card, and the kernel's log (dmesg)",
             ),
-            Trouble::Disk(problem) | Trouble::Config(problem) => problem.clone(),
+            Trouble::Disk(problem) | Trouble::Config(problem) | Trouble::Consumer(problem) => {
+                problem.clone()
+            }
             Trouble::NoBroker {
                 url,
                 cause,

@@ -14,7 +14,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use replica::{NodeFacts, NodeStatus, Problem, Replica};
+use replica::{ConsumerStatus, NodeFacts, NodeStatus, Problem, Replica};
 
 use crate::status::ServiceStatus;
 use survival::Site;
@@ -32,6 +32,8 @@ pub struct ClusterFacts {
     pub leader: Option<String>,
     /// The services; `None` if no majority has confirmed them.
     pub services: Option<Vec<ServiceStatus>>,
+    /// The consumers, as the leader reports them. A leader from before version 0.5 reports none.
+    pub consumers: Vec<ConsumerStatus>,
     /// The nodes that wait for the first start, each with the voters that it waits for.
     pub not_formed: BTreeMap<String, Vec<String>>,
     /// The nodes that are online with another cluster key.
@@ -164,6 +166,7 @@ impl ClusterFacts {
         let waits = (!node.is_formed()).then(|| (node.name().to_string(), missing.collect()));
         ClusterFacts {
             nodes: node.polled_nodes(),
+            consumers: node.polled_consumers(),
             leader: node.leader().map(|leader| leader.to_string()),
             not_formed: waits.into_iter().collect(),
             other_key: node.members_with_other_key(),
@@ -294,6 +297,10 @@ impl ClusterFacts {
         let of_service = |service: &ServiceStatus| service.findings(self, now_ms);
         let mut findings: Vec<Finding> = faulty.into_iter().flat_map(of_service).collect();
         findings.extend(self.failed_work());
+        findings.extend(
+            self.consumer_problems()
+                .map(|it| Finding::new(it.summary.clone(), &it.remedy)),
+        );
         findings.extend(self.node_findings(voters, true));
         findings.extend(site.broken_paths());
         findings.extend(others.into_iter().flat_map(of_service));
@@ -322,6 +329,10 @@ impl ClusterFacts {
         };
         findings.push(Finding::new(headline, remedy));
         findings
+    }
+
+    fn consumer_problems(&self) -> impl Iterator<Item = &Problem> {
+        self.consumers.iter().flat_map(|it| &it.problem)
     }
 
     /// Whether the leader's work has failed, which means that no other node could take it over.
@@ -389,7 +400,8 @@ impl ClusterFacts {
                 Some(report) => report.problems.clone(),
                 None => Vec::from_iter(status.trouble.iter().map(|it| Problem::new(it, ""))),
             };
-            for problem in problems {
+            let is_new = |problem: &Problem| self.consumer_problems().all(|it| it != problem);
+            for problem in problems.into_iter().filter(is_new) {
                 match found.iter_mut().find(|(other, _)| *other == problem) {
                     Some((_, nodes)) => nodes.push(&status.node),
                     None => found.push((problem, vec![&status.node])),

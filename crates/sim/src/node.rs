@@ -949,6 +949,7 @@ fn client_input(input: Input) -> ClientInput {
         | Input::SetMetric(_)
         | Input::SetAvailability(_)
         | Input::SetInterest(_)
+        | Input::SetWork(_)
         | Input::Relinquished
         | Input::Leave
         | Input::Shutdown => ClientInput::Tick,

@@ -253,6 +253,11 @@ impl SlowPath {
     pub fn url(&self) -> String {
         format!("mqtt://127.0.0.1:{}", self.port)
     }
+
+    /// The port that clients connect to.
+    pub fn port(&self) -> u16 {
+        self.port
+    }
 }
 
 /// The first byte of such a PUBLISH.

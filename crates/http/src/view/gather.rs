@@ -408,6 +408,7 @@ impl Gatherer {
             "level": level,
             "text": text,
             "survives": survival.map(ToString::to_string),
+            "consumers": self.facts.as_ref().filter(|_| is_known).map(|it| &it.consumers),
             "connected": nodes.is_connected,
             "online": nodes.is_connected.then_some(online),
             "brokers": brokers.collect::<Vec<_>>(),

@@ -54,6 +54,7 @@ impl Status {
             format,
             || {
                 services_part(listed.as_ref(), &facts.other_key, is_formed)
+                    + &consumers_part(&facts)
                     + &set_aside_part(&facts)
                     + &direct::line(&client, &statuses)
                     + &lease_part(settings, &facts)
@@ -71,6 +72,7 @@ impl Status {
                     "mixed_versions": report::mixed_versions(&facts).is_some(),
                     "survives": report::survives_json(&verdict),
                     "services": facts.services,
+                    "consumers": facts.consumers,
                     "drained": listed.as_ref().map(Services::drained),
                     "set_aside": set_aside(&facts).map(|(node, file)| json!({ "node": node, "file": file })).collect::<Vec<_>>(),
                     "nodes": facts.nodes.iter().map(status_json).collect::<Vec<_>>(),
@@ -97,6 +99,34 @@ fn services_part(
         None if is_formed => "services: unknown without a leader and a majority\n\n".to_owned(),
         None => String::new(),
     }
+}
+
+/// A table of the consumers, if there are any.
+fn consumers_part(facts: &ClusterFacts) -> String {
+    if facts.consumers.is_empty() {
+        return String::new();
+    }
+    let head = [
+        "consumer",
+        "state",
+        "node",
+        "last message",
+        "handled",
+        "lost",
+    ];
+    let mut rows = vec![head.map(str::to_owned).to_vec()];
+    rows.extend(facts.consumers.iter().map(|it| {
+        vec![
+            output::printable(&it.name),
+            output::printable(&it.state),
+            output::printable(it.node.as_deref().unwrap_or("-")),
+            it.idle_ms
+                .map_or("-".to_owned(), |ms| service_table::ago(0, ms)),
+            it.handled.to_string(),
+            it.lost.to_string(),
+        ]
+    }));
+    output::table(&rows) + "\n\n"
 }
 
 /// Names a lease that a leader has lengthened, because its successor has to wait it out. Services do not depend on it.

@@ -37,6 +37,11 @@ impl RaftNode {
         self.block_on(self.as_async().consume(name, filters, handler))
     }
 
+    /// Judges the cluster and its consumers, like the async [`health`](crate::RaftNode::health).
+    pub fn health(&self) -> Result<crate::admin::Health> {
+        self.block_on(self.as_async().health())
+    }
+
     /// Deletes a consumer's session from the broker, with all messages that it has not handled.
     pub fn remove_consumer(&self, name: &str) -> Result<()> {
         self.block_on(self.as_async().remove_consumer(name))

@@ -20,7 +20,7 @@ const CLUSTERED: [(&str, &str); 11] = [
 ];
 
 /// Where Mosquitto retains its version and the state of each bridge, and EMQX the names of its nodes.
-const VERSION: &str = "$SYS/broker/version";
+pub(super) const VERSION: &str = "$SYS/broker/version";
 const BRIDGES: &str = "$SYS/broker/connection/+/state";
 pub(crate) const EMQX_NODES: &str = "$SYS/brokers";
 

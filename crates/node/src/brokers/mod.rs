@@ -11,5 +11,6 @@ pub(crate) mod forbidden_topics;
 pub(crate) mod identity;
 pub(crate) mod inspection;
 pub(crate) mod links;
+pub(crate) mod session_trial;
 pub(crate) mod setup;
 pub(crate) mod topic_watch;

@@ -44,6 +44,8 @@ pub(super) struct Contact {
     pub(super) not_formed: BTreeMap<String, Vec<String>>,
     /// The last answer of each node to a status request.
     pub(super) nodes: BTreeMap<String, replica::NodeFacts>,
+    /// The consumers in those answers.
+    pub(super) consumers: BTreeMap<String, Vec<replica::ConsumerStatus>>,
 }
 
 /// The values that a client's task keeps current for its handles. Clones share them.
@@ -276,12 +278,15 @@ impl Engine {
                     .send_modify(|contact| drop(contact.not_formed.insert(node, missing)));
                 true
             }
-            ClientEvent::Facts(facts) => {
+            ClientEvent::Facts(facts, consumers) => {
                 // Nothing waits for these: the status that follows wakes the caller.
                 self.contact.send_if_modified(|contact| {
                     contact
                         .nodes
                         .insert(facts.status.node.clone(), (**facts).clone());
+                    contact
+                        .consumers
+                        .insert(facts.status.node.clone(), consumers.clone());
                     false
                 });
                 true

@@ -245,6 +245,11 @@ impl Client {
         let contact = self.contact.borrow();
         let nodes = statuses.iter().filter_map(|it| contact.nodes.get(&it.node));
         let mut facts = ClusterFacts::of(nodes.cloned().collect());
+        let consumers = facts
+            .leader
+            .as_ref()
+            .and_then(|it| contact.consumers.get(it));
+        facts.consumers = consumers.cloned().unwrap_or_default();
         facts.not_formed.clone_from(&contact.not_formed);
         facts
     }

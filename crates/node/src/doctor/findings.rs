@@ -131,6 +131,8 @@ pub enum Finding {
     },
     /// The node's timeouts, compared with this broker's speed.
     Timeouts(Timeouts),
+    /// Whether the broker queues messages for a disconnected client with a persistent session, as consumers need.
+    KeepsMessages(bool),
     /// The test timed out, so this check and all later ones were skipped.
     NoTime(&'static str),
     /// The examination was stopped before its end.
@@ -309,7 +311,8 @@ impl Finding {
             Finding::NoTime(_) | Finding::Interrupted | Finding::NotLoggedIn => Warning,
             Finding::NotConnected(_) | Finding::WillRefused(_) | Finding::NoStatusForAuto => Fault,
             Finding::EndsSessions(_) => Fault,
-            Finding::Heard(_) => Fine,
+            Finding::Heard(_) | Finding::KeepsMessages(true) => Fine,
+            Finding::KeepsMessages(false) => Warning,
             Finding::Tiebreaker(finding) => finding.severity(),
             Finding::Topic {
                 outcome, purpose, ..

@@ -55,6 +55,7 @@ use tokio::time::Instant;
 
 use crate::boxed::Boxed;
 use crate::brokers::connection::Mqtt;
+use crate::brokers::session_trial::SessionTrial;
 use crate::brokers::setup::checked;
 use crate::error::{Error, Result};
 
@@ -444,7 +445,25 @@ impl Examination {
             self.silent_will(&mut own).await?;
         }
         own.close().await;
+        if !self.one_session {
+            self.check_sessions().await;
+        }
         Ok(())
+    }
+
+    /// Only consumers need persistent sessions, so a test without a result is left out of the report.
+    async fn check_sessions(&mut self) {
+        let trial = SessionTrial {
+            options: self.options.clone(),
+            client_ids: [self.messages.session().0, self.messages.session().0],
+            topic: self.messages.own_topic(),
+            payload: self.messages.quiet(0),
+        };
+        if let Ok(Some(keeps)) =
+            tokio::time::timeout_at(self.deadline, trial.keeps_messages()).await
+        {
+            self.found(Finding::KeepsMessages(keeps));
+        }
     }
 
     /// Whether no running node's session would end.

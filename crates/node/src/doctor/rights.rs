@@ -120,6 +120,7 @@ impl Rights {
         rights.push(write(format!("{root}/nodes/{me}/status")));
         rights.push(both(self.topics.leader()));
         rights.push(write(format!("{}/#", self.topics.services())));
+        rights.push(both(format!("{root}/consumers/+")));
         if self.tiebreaker {
             rights.push(read(format!("{root}/pair/+")));
             rights.push(write(format!("{root}/pair/{me}")));

@@ -183,7 +183,14 @@ impl RaftNode {
     /// Gives up the lead as [`lead`](RaftNode::lead) does when its work fails. For the packages in other languages.
     #[doc(hidden)]
     pub fn report_failure(&self) {
-        self.shared().work().history.on_failure(clock::now());
+        self.on_work_failed(None);
+    }
+
+    pub(crate) fn on_work_failed(&self, consumer: Option<&str>) {
+        self.shared()
+            .work()
+            .history
+            .on_failure(consumer, clock::now());
         self.wake();
         self.shared().save_work();
     }

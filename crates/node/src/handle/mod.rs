@@ -6,6 +6,7 @@
 
 pub(crate) mod builder;
 mod elect;
+pub(crate) mod health;
 pub(crate) mod lead;
 pub(crate) mod leadership;
 #[cfg(unix)]

@@ -1,6 +1,6 @@
 //! State shared between a node's driver and its handles.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -29,8 +29,6 @@ pub(crate) struct Shared {
     leases: watch::Sender<Leases>,
     /// Each [`Leadership`](crate::Leadership) whose work finishes before a hand-over holds a receiver.
     pub(crate) finishers: watch::Sender<()>,
-    /// The names of the running consumers.
-    pub(crate) consumers: Mutex<BTreeSet<String>>,
     /// How many act on the lease.
     holders: Mutex<usize>,
     let_go: Notify,

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
 use raft::Time;
-use replica::{Availability, WorkHistory};
+use replica::{Availability, WorkHistory, WorkSummary};
 
 use crate::clock;
 
@@ -19,7 +19,7 @@ pub(crate) struct WorkMonitor {
     polls: Vec<Time>,
 }
 
-fn wall_clock() -> Duration {
+pub(crate) fn wall_clock() -> Duration {
     SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default()
 }
 
@@ -62,6 +62,10 @@ impl WorkMonitor {
             Some(at) if now >= at => Availability::Stalled,
             _ => self.history.availability(now),
         }
+    }
+
+    pub(crate) fn summary(&self, now: Time) -> WorkSummary {
+        self.history.summary(self.stall_timeout, now)
     }
 
     /// When the availability may next change by itself.

@@ -20,6 +20,8 @@ const RETRY_PAUSE: Duration = Duration::from_millis(250);
 #[derive(Debug)]
 pub struct Worker {
     node: RaftNode,
+    /// The consumer's name, if the work is one.
+    consumer: Option<String>,
     /// The outcome to record when the worker is dropped.
     end: Mutex<WorkEnd>,
 }
@@ -35,14 +37,31 @@ impl Worker {
         Worker::begin(node, WorkEnd::GaveWay).await
     }
 
+    /// The same for a consumer. Returns `None` if one of this name is running.
+    pub(crate) async fn consuming(
+        node: &RaftNode,
+        name: &str,
+        filters: &[String],
+    ) -> Option<Worker> {
+        pause_after_failure(node, Some(name)).await;
+        let history = &mut node.shared().work().history;
+        (!history.runs(name)).then(|| {
+            history.add_worker(Some(name), filters);
+            Worker::added(node, Some(name), WorkEnd::GaveWay)
+        })
+    }
+
     async fn begin(node: &RaftNode, end: WorkEnd) -> Worker {
-        if node.shared().work().history.has_failed() {
-            tokio::time::sleep(RETRY_PAUSE).await;
-        }
-        node.shared().work().history.add_worker();
+        pause_after_failure(node, None).await;
+        node.shared().work().history.add_worker(None, &[]);
+        Worker::added(node, None, end)
+    }
+
+    fn added(node: &RaftNode, consumer: Option<&str>, end: WorkEnd) -> Worker {
         node.wake();
         Worker {
             node: node.clone(),
+            consumer: consumer.map(str::to_owned),
             end: Mutex::new(end),
         }
     }
@@ -50,7 +69,7 @@ impl Worker {
     /// Reports that the work has returned. After a failure, the node gives up the lead.
     pub fn finish(&self, has_failed: bool) {
         if has_failed {
-            self.node.report_failure();
+            self.node.on_work_failed(self.consumer.as_deref());
         }
         let mut end = lock(&self.end);
         if *end == WorkEnd::Cancelled {
@@ -69,7 +88,8 @@ impl Worker {
         // The closure is supervised too, since it may block or panic.
         let mut work = pin!(async { start().await });
         let watched = poll_fn(|context| {
-            let _polling = Polling::begin(&self.node);
+            let mut polling = Polling::begin(&self.node);
+            polling.consumer = self.consumer.as_deref();
             work.as_mut().poll(context)
         });
         let done = tokio::select! {
@@ -86,13 +106,19 @@ impl Worker {
     }
 }
 
+async fn pause_after_failure(node: &RaftNode, consumer: Option<&str>) {
+    if node.shared().work().history.has_failed(consumer) {
+        tokio::time::sleep(RETRY_PAUSE).await;
+    }
+}
+
 impl Drop for Worker {
     fn drop(&mut self) {
-        self.node
-            .shared()
-            .work()
-            .history
-            .remove_worker(*lock(&self.end), clock::now());
+        self.node.shared().work().history.remove_worker(
+            self.consumer.as_deref(),
+            *lock(&self.end),
+            clock::now(),
+        );
         self.node.wake();
         self.node.shared().save_work();
     }
@@ -101,6 +127,7 @@ impl Drop for Worker {
 /// One call to the work's `poll`, or one step of blocking work. Dropping it notices a panic.
 pub(crate) struct Polling<'a> {
     node: &'a RaftNode,
+    consumer: Option<&'a str>,
     begun: Time,
 }
 
@@ -108,7 +135,11 @@ impl Polling<'_> {
     pub(crate) fn begin(node: &RaftNode) -> Polling<'_> {
         let begun = clock::now();
         node.shared().work().poll_begins(begun);
-        Polling { node, begun }
+        Polling {
+            node,
+            consumer: None,
+            begun,
+        }
     }
 }
 
@@ -117,7 +148,7 @@ impl Drop for Polling<'_> {
         let shared = self.node.shared();
         let has_stalled = shared.work().poll_ends(self.begun, clock::now());
         if std::thread::panicking() {
-            self.node.report_failure();
+            self.node.on_work_failed(self.consumer);
         } else if has_stalled {
             self.node.wake();
         }

@@ -127,7 +127,7 @@ impl Messaging {
         self.0.is_closed.send_replace(true);
     }
 
-    pub(crate) fn endpoint(&self) -> &Endpoint {
+    pub(crate) fn endpoint(&self) -> &Arc<Endpoint> {
         &self.0.endpoint
     }
 

@@ -3,25 +3,22 @@
 //! All nodes share one persistent MQTT session for each consumer, and only the leader connects to it. The broker keeps
 //! the messages meanwhile, and repeats those that were not acknowledged. `inbox.rs` manages that connection.
 
+use std::collections::HashMap;
 use std::fmt::Display;
-use std::sync::Arc;
-use std::time::Duration;
+use std::sync::{Arc, Mutex};
 
-use mqtt::{Event, Qos};
-use replica::{Action, KeyRange, Transaction};
+use replica::{Action, ConsumerProgress, KeyRange, Step, Transaction};
 
 use super::inbox::Inbox;
-use super::{Message, MessagingError, Output, filter};
+use super::traits::BrokerTraits;
+use super::{ConsumeOptions, Endpoint, Message, MessagingError, Output, filter};
 use crate::brokers::setup::{checked, plain_session};
+use crate::clock;
 use crate::error::{Error, Result};
 use crate::handle::lead::unless_closed;
 use crate::handle::node::RaftNode;
 use crate::handle::shared::lock;
 use crate::handle::worker::Worker;
-
-/// How long the broker may take for the retained record of filters, and the same in commit times.
-const RECORD_TIMEOUT: Duration = Duration::from_secs(2);
-const RECORD_COMMITS: u32 = 4;
 
 /// How much of a payload the log shows when its handler fails.
 const SHOWN_BYTES: usize = 60;
@@ -69,20 +66,49 @@ impl RaftNode {
         &self,
         name: &str,
         filters: impl IntoIterator<Item = impl Into<String>>,
+        handler: impl AsyncFnMut(Message, Output) -> std::result::Result<(), E>,
+    ) -> std::result::Result<(), E>
+    where
+        E: From<Error> + Display,
+    {
+        self.consume_with(name, filters, ConsumeOptions::default(), handler)
+            .await
+    }
+
+    /// Like [`consume`](Self::consume), with [options](ConsumeOptions).
+    ///
+    /// # Errors
+    /// Fails like [`consume`](Self::consume).
+    pub async fn consume_with<E>(
+        &self,
+        name: &str,
+        filters: impl IntoIterator<Item = impl Into<String>>,
+        options: ConsumeOptions,
         mut handler: impl AsyncFnMut(Message, Output) -> std::result::Result<(), E>,
     ) -> std::result::Result<(), E>
     where
         E: From<Error> + Display,
     {
         let filters = checked_filters(filters.into_iter().map(Into::into).collect())?;
-        let consumer = Consumer::register(self, name)?;
-        let mut inbox = Inbox::new(&consumer, filters);
-        let worker = Worker::giving_way(self).await;
+        let consumer = Consumer::new(self, name, filters)?;
+        let worker = Worker::consuming(self, name, &consumer.filters).await;
+        let worker = worker.ok_or_else(|| consumer.already_running())?;
+        let mut inbox = Inbox::new(&consumer);
         while let Some(leadership) = unless_closed(self.leadership().await)?.map(Arc::new) {
             let handling = async {
                 while let Some((message, out)) = inbox.next(&leadership).await? {
                     let mut handled = Handled(&consumer, Some(message.clone()));
-                    match handler(message, out.clone()).await {
+                    consumer.set_step(Step::Handling(clock::now()));
+                    let call = handler(message, out.clone());
+                    let result = match options.timeout {
+                        None => call.await,
+                        Some(limit) => {
+                            tokio::time::timeout(limit, call).await.unwrap_or_else(|_| {
+                                Err(Error::from(MessagingError::HandlerTimedOut(limit)).into())
+                            })
+                        }
+                    };
+                    match result {
                         _ if !out.is_active() => continue,
                         Ok(()) => inbox.acknowledge(),
                         Err(error) => {
@@ -91,13 +117,14 @@ impl RaftNode {
                         }
                     }
                     handled.1 = None;
+                    consumer.on_handled();
                 }
                 Ok(())
             };
             let done = worker
                 .attempt(&leadership, || handling, |done| done.is_err())
                 .await;
-            inbox.close().await;
+            inbox.finish().await;
             done.transpose()?;
         }
         Ok(())
@@ -110,9 +137,18 @@ impl RaftNode {
     /// # Errors
     /// Fails if the consumer runs on this node, or if the broker or the leader does not answer.
     pub async fn remove_consumer(&self, name: &str) -> Result<()> {
-        let consumer = Consumer::register(self, name)?;
-        let forget = Action::Delete(KeyRange::Key(consumer.key().into()));
-        self.kv().transact(Transaction::of([forget])).await?;
+        let consumer = Consumer::new(self, name, Vec::new())?;
+        if self.shared().work().history.runs(name) {
+            return Err(consumer.already_running());
+        }
+        self.shared().work().history.remove_consumer(name);
+        let keys = [
+            KeyRange::Key(consumer.key().into()),
+            KeyRange::Prefix(consumer.subkey("").into()),
+        ];
+        self.kv()
+            .transact(Transaction::of(keys.map(Action::Delete)))
+            .await?;
         consumer.swap_retained_record(String::new()).await;
         let (id, timeout) = (consumer.client_id(), self.kv().timeout());
         let options = self.messaging().endpoint().options().await?;
@@ -130,29 +166,74 @@ impl RaftNode {
     }
 }
 
-/// A consumer's name, which is reserved on its node until this is dropped.
+/// A consumer's names at the broker and in the cluster, its log, and its row in the node's table of work.
 pub(super) struct Consumer {
     pub(super) node: RaftNode,
     name: String,
+    pub(super) filters: Vec<String>,
+    pub(super) endpoint: Arc<Endpoint>,
+    /// The node's topic for itself. Every access list allows it, and nodes ignore empty messages there.
+    pub(super) own_topic: String,
+    /// How often each kind of warning has occurred.
+    warnings: Mutex<HashMap<&'static str, u64>>,
 }
 
 impl Consumer {
-    fn register(node: &RaftNode, name: &str) -> Result<Consumer> {
+    fn new(node: &RaftNode, name: &str, filters: Vec<String>) -> Result<Consumer> {
         let name = checked("consumer", name)?.to_string();
         if node.messaging().endpoint().broker_count() != 1 {
             return Err(invalid(
                 "a consumer needs exactly one broker, since its session and its messages exist only there",
             ));
         }
-        if !lock(&node.shared().consumers).insert(name.clone()) {
-            return Err(invalid(&format!(
-                "the consumer {name:?} is already running on this node"
-            )));
-        }
         Ok(Consumer {
             node: node.clone(),
             name,
+            filters,
+            endpoint: Arc::clone(node.messaging().endpoint()),
+            own_topic: format!("{}/rpc/{1}/{1}", node.topic_root(), node.name()),
+            warnings: Mutex::default(),
         })
+    }
+
+    fn already_running(&self) -> Error {
+        invalid(&format!(
+            "the consumer {:?} is already running on this node",
+            self.name
+        ))
+    }
+
+    pub(super) fn matches(&self, topic: &str) -> bool {
+        self.filters.iter().any(|it| filter::matches(it, topic))
+    }
+
+    pub(super) fn traits(&self) -> &BrokerTraits {
+        &self.endpoint.traits
+    }
+
+    pub(super) fn update(&self, change: impl FnOnce(&mut ConsumerProgress)) {
+        change(self.node.shared().work().history.progress(&self.name));
+    }
+
+    pub(super) fn set_step(&self, step: Step) {
+        self.update(|it| (it.step, it.is_broker_unfit) = (step, self.traits().is_unfit()));
+    }
+
+    fn on_handled(&self) {
+        self.update(|it| {
+            (it.step, it.handled_at) = (Step::Waiting, Some(clock::now()));
+            it.handled += 1;
+        });
+    }
+
+    /// Lets a node go first that may reach the session.
+    pub(super) fn back_off(&self) {
+        self.node
+            .shared()
+            .work()
+            .history
+            .back_off_work(Some(&self.name), clock::now());
+        self.node.wake();
     }
 
     /// The same on all nodes, and in all releases. The checksum tells clusters apart.
@@ -162,50 +243,14 @@ impl Consumer {
         format!("consumer-{name}-{:08x}", crc32fast::hash(path.as_bytes()))
     }
 
-    /// The key that lists the filters of the session, separated by NUL. MQTT has no way to ask the broker for them.
+    /// The key that lists the filters of the session.
     pub(super) fn key(&self) -> String {
         format!("{}{}", replica::reserved::CONSUMERS, self.name)
     }
 
-    /// Replaces the broker's retained copy of that key, and returns the old one. The copy outlives a cluster of `elect`.
-    ///
-    /// It is optional, and uses a connection of its own, because the broker may forbid the topic by hanging up.
-    pub(super) async fn swap_retained_record(&self, record: String) -> Option<String> {
-        let (messaging, limit) = (
-            self.node.messaging(),
-            RECORD_TIMEOUT.max(RECORD_COMMITS * self.node.kv().commit_time()),
-        );
-        let (options, id) = (
-            messaging.endpoint().options().await.ok()?,
-            messaging.endpoint().client_id().ok()?,
-        );
-        let topics = [format!(
-            "{}/consumers/{}",
-            self.node.topic_root(),
-            self.client_id()
-        )];
-        let connecting = plain_session(options, move |_| id.clone(), &topics, limit, Error::Closed);
-        let (publisher, mut events) = connecting.await.ok()?;
-        publisher
-            .publish(&*topics[0], record.into(), Qos::AtLeastOnce, true)
-            .ok()?;
-        // Either the old copy comes first, or the echo of the new one.
-        let first = tokio::time::timeout(limit, async {
-            loop {
-                match events.next().await? {
-                    Event::Message(it) => {
-                        return it
-                            .retained
-                            .then(|| String::from_utf8_lossy(&it.payload).into_owned());
-                    }
-                    Event::PublishRefused { .. } | Event::Disconnected { .. } => return None,
-                    _ => {}
-                }
-            }
-        });
-        let old = first.await.ok().flatten();
-        publisher.disconnect().await;
-        old
+    /// A further key of this consumer.
+    pub(super) fn subkey(&self, name: &str) -> String {
+        format!("{}/{name}", self.key())
     }
 
     pub(super) fn info(&self, text: &str) {
@@ -214,13 +259,20 @@ impl Consumer {
 
     pub(super) fn warn(&self, text: &str) {
         let line = format!("consumer {}: {text}", self.name);
-        self.node.messaging().endpoint().log.warn(&line);
+        self.endpoint.log.warn(&line);
     }
-}
 
-impl Drop for Consumer {
-    fn drop(&mut self) {
-        lock(&self.node.shared().consumers).remove(&self.name);
+    /// Logs the 1st, 10th, 100th and so on of each kind of warning.
+    pub(super) fn warn_rarely(&self, kind: &'static str, text: impl FnOnce() -> String) {
+        let count = *lock(&self.warnings)
+            .entry(kind)
+            .and_modify(|count| *count += 1)
+            .or_insert(1);
+        if count == 1 {
+            self.warn(&text());
+        } else if count == 10_u64.pow(count.ilog10()) {
+            self.warn(&format!("{} ({count} times so far)", text()));
+        }
     }
 }
 

@@ -4,6 +4,7 @@ use std::sync::OnceLock;
 use std::time::Duration;
 
 use super::message::MessagingError;
+use super::traits::BrokerTraits;
 use crate::brokers::client_id::ClientId;
 use crate::brokers::connection::Mqtt;
 use crate::brokers::setup::random;
@@ -16,6 +17,7 @@ const PROGRESS_TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) struct Endpoint {
     pub(crate) mqtt: Mqtt,
     pub(crate) log: Log,
+    pub(super) traits: BrokerTraits,
     /// Whether another connection would end that of the node or client.
     has_one_connection: OnceLock<bool>,
 }
@@ -27,6 +29,7 @@ impl Endpoint {
         Endpoint {
             mqtt,
             log,
+            traits: BrokerTraits::default(),
             has_one_connection,
         }
     }

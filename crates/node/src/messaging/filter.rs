@@ -48,12 +48,15 @@ fn compare(one: &str, other: &str, is_symmetric: bool) -> bool {
     }
 }
 
-/// Removes the prefix of a shared subscription.
+/// Removes the prefix of a shared subscription, which on EMQX can also be `$queue/`.
 fn without_group(filter: &str) -> &str {
     let shared = filter
         .strip_prefix("$share/")
         .and_then(|rest| rest.split_once('/'));
-    shared.map_or(filter, |(_, filter)| filter)
+    shared.map_or(
+        filter.strip_prefix("$queue/").unwrap_or(filter),
+        |(_, filter)| filter,
+    )
 }
 
 #[cfg(test)]
@@ -94,6 +97,7 @@ mod tests {
             }
         }
         assert!(matches("$SYS/#", "$SYS/uptime") && !matches("#", "$SYS/uptime"));
+        assert!(matches("$queue/a/+", "a/b"));
         assert!(matches("$share/group/a/+", "a/b") && matches("v1.2/+", "v1/2/a"));
     }
 }

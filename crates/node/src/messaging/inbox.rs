@@ -8,20 +8,23 @@
 //!
 //! Every connection subscribes, even to a session that is present: a leader may have died right after creating it.
 
-use std::collections::HashMap;
+use std::convert::Infallible;
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::time::Duration;
 
 use mqtt::{DisconnectReason, Event, Events, Incoming, Persistence, Qos, SessionSetup};
-use replica::{Action, Transaction};
+use replica::Step;
 use tokio::runtime::Handle;
 use tokio::time::{sleep, timeout};
 
 use super::consumer::Consumer;
+use super::loss_watch::LossWatch;
 use super::message::call_error;
+use super::recorded_filters::RecordedFilters;
 use super::time_slice::TimeSlice;
-use super::{BUFFER_BYTES, Message, MessagingError, Output, filter};
+use super::traits::BrokerTraits;
+use super::{BUFFER_BYTES, Message, MessagingError, Output};
 use crate::boxed::Boxed;
 use crate::error::{Error, Result};
 use crate::handle::leadership::{FINISH_TIMEOUT, Leadership};
@@ -40,19 +43,25 @@ const MAX_HANG_UPS: u32 = 5;
 /// The first pause between connections that make no progress. It doubles each time.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
+/// A time without messages that counts as a pause, and the same in commit times.
+const PAUSE: Duration = Duration::from_millis(500);
+const PAUSE_COMMITS: u32 = 2;
+
+/// How long connecting may take before another node gets a chance, and the same in commit times.
+const CONNECT_LIMIT: Duration = Duration::from_secs(8);
+const CONNECT_COMMITS: u32 = 10;
+
+/// How many messages may wait. It is well below the number of packet ids, so that no two of them share one.
+const MAX_WAITING: usize = 1 << 15;
+
 pub(super) struct Inbox<'a> {
     consumer: &'a Consumer,
-    filters: Vec<String>,
-    /// The filters of the session at the broker, or `None` if it is not known to exist.
-    recorded: Option<String>,
-    /// Whether the cluster's copy of `recorded` has to be written.
-    is_outdated: bool,
+    recorded: RecordedFilters,
+    losses: LossWatch<'a>,
     connection: Option<Connection>,
     /// The packet id of the message that is being handled.
     current: Option<u16>,
     hang_ups: u32,
-    /// How often each kind of warning has occurred.
-    warnings: HashMap<&'static str, u64>,
     slice: TimeSlice,
 }
 
@@ -67,16 +76,14 @@ struct Connection {
 }
 
 impl<'a> Inbox<'a> {
-    pub(super) fn new(consumer: &'a Consumer, filters: Vec<String>) -> Inbox<'a> {
+    pub(super) fn new(consumer: &'a Consumer) -> Inbox<'a> {
         Inbox {
             consumer,
-            filters,
-            recorded: None,
-            is_outdated: false,
+            recorded: RecordedFilters::default(),
+            losses: LossWatch::new(consumer),
             connection: None,
             current: None,
             hang_ups: 0,
-            warnings: HashMap::new(),
             slice: TimeSlice::new(),
         }
     }
@@ -86,13 +93,12 @@ impl<'a> Inbox<'a> {
         &mut self,
         leadership: &Arc<Leadership>,
     ) -> Result<Option<(Message, Output)>> {
-        poll_fn(|cx| self.slice.poll_proceed(cx)).await;
         if leadership.is_stop_requested() {
             return Ok(None);
         }
         tokio::select! {
             biased;
-            received = self.receive(leadership) => received.map(Some),
+            received = self.receive(leadership) => received.map(|it| (!leadership.is_stop_requested()).then_some(it)),
             () = leadership.stop_requested() => Ok(None),
         }
     }
@@ -106,7 +112,22 @@ impl<'a> Inbox<'a> {
         }
     }
 
-    pub(super) async fn close(&mut self) {
+    /// Ends this leader's turn.
+    pub(super) async fn finish(&mut self) {
+        self.consumer.set_step(Step::Connecting);
+        if let Some(connection) = &mut self.connection {
+            // The successor could not see a gap before its first message.
+            if let Some(Event::Message(next)) = connection.events.try_next() {
+                self.losses
+                    .on_message(&next.topic, next.packet_id, next.duplicate);
+            }
+            self.losses.report(|| self.consumer.node.kv(), false).await;
+        }
+        self.losses.on_lead_ended();
+        self.close().await;
+    }
+
+    async fn close(&mut self) {
         // In a task, so that it completes even if this future is dropped.
         if let Some(connection) = self.connection.take() {
             self.hang_ups = 0;
@@ -116,8 +137,13 @@ impl<'a> Inbox<'a> {
 
     async fn receive(&mut self, leadership: &Arc<Leadership>) -> Result<(Message, Output)> {
         loop {
+            poll_fn(|cx| self.slice.poll_proceed(cx)).await;
             let Some(connection) = &mut self.connection else {
-                self.connection = Some(self.connect(leadership).await?);
+                let consumer = self.consumer;
+                self.connection = Some(tokio::select! {
+                    connection = self.connect(leadership) => connection?,
+                    never = report_connecting(consumer) => match never {},
+                });
                 continue;
             };
             let out = connection.out.clone();
@@ -126,22 +152,34 @@ impl<'a> Inbox<'a> {
                 self.connection = None;
                 continue;
             }
-            match connection.events.next().await.ok_or(Error::Closed)? {
+            let Some(event) = connection.next_event(self.consumer).await? else {
+                self.losses.on_pause(out.publisher());
+                self.losses.report(|| self.consumer.node.kv(), false).await;
+                continue;
+            };
+            match event {
                 Event::Message(message) if out.is_active() => {
                     self.current = message.packet_id;
                     connection.awaits_ack |= message.packet_id.is_some();
-                    match self.is_wanted(&message) {
+                    self.losses
+                        .on_message(&message.topic, message.packet_id, message.duplicate);
+                    let is_wanted = self.is_wanted(&message, &out).await;
+                    self.losses.report(|| self.consumer.node.kv(), true).await;
+                    match is_wanted {
                         true => return Ok((Message::new(message), out)),
                         false => self.acknowledge(),
                     }
                 }
+                // Any further subscription is that of the marker.
+                Event::SubscribeRefused { .. }
+                    if connection.granted == self.consumer.filters.len() => {}
+                Event::Subscribed { .. } if connection.granted == self.consumer.filters.len() => {
+                    self.losses.send_marker(out.publisher());
+                }
                 Event::Subscribed { .. } => {
                     connection.granted += 1;
-                    if connection.granted == self.filters.len()
-                        && self.is_outdated
-                        && out.is_active()
-                    {
-                        Box::pin(self.record(out.publisher())).await;
+                    if connection.granted == self.consumer.filters.len() && out.is_active() {
+                        Box::pin(self.on_subscribed(&out)).await;
                     }
                 }
                 event => self.on_event(event).await?,
@@ -152,12 +190,8 @@ impl<'a> Inbox<'a> {
     fn connect<'b>(&'b mut self, leadership: &'b Arc<Leadership>) -> Boxed<'b, Result<Connection>> {
         Box::pin(async move {
             sleep(RETRY_PAUSE * ((1 << self.hang_ups) - 1)).await;
-            let node = &self.consumer.node;
-            if let Ok(recorded) = node.get_str(&self.consumer.key()).await {
-                self.is_outdated = recorded != Some(self.filters.join("\0"));
-                self.recorded = recorded.or(self.recorded.take());
-            }
-            let options = session_options(node.messaging().endpoint().options().await?);
+            tokio::join!(self.recorded.load(self.consumer), self.losses.load());
+            let options = session_options(self.consumer.endpoint.options().await?);
             let setup = SessionSetup::without_will(self.consumer.client_id(), Vec::new());
             let (publisher, mut events) = mqtt::connect(options, move |_| setup.clone())?;
             loop {
@@ -166,18 +200,29 @@ impl<'a> Inbox<'a> {
                     Event::Disconnected { reason, .. } if reason.is_permanent() => {
                         return Err(reason.into());
                     }
-                    Event::Disconnected { reason, .. } => {
-                        self.warn("connect", || format!("{reason}; retrying"))
-                    }
+                    Event::Disconnected { reason, .. } => self
+                        .consumer
+                        .warn_rarely("connect", || format!("{reason}; retrying")),
                     _ => {}
                 }
             }
             if !publisher.is_resumed() {
                 self.on_new_session();
             }
+            self.losses.on_connected(publisher.is_resumed());
+            let Consumer {
+                endpoint,
+                own_topic,
+                ..
+            } = self.consumer;
+            tokio::spawn(BrokerTraits::test(Arc::clone(endpoint), own_topic.clone()));
             let out = Output::new(publisher, leadership);
             if out.is_active() {
-                let filters = self.filters.iter().map(|it| (it.clone(), Qos::AtLeastOnce));
+                let filters = self
+                    .consumer
+                    .filters
+                    .iter()
+                    .map(|it| (it.clone(), Qos::AtLeastOnce));
                 out.publisher()
                     .subscribe(filters)
                     .map_err(|error| call_error(error.into(), ""))?;
@@ -192,73 +237,71 @@ impl<'a> Inbox<'a> {
         })
     }
 
-    fn on_new_session(&self) {
+    fn on_new_session(&mut self) {
         let id = self.consumer.client_id();
-        match self.recorded {
-            None => self.consumer.info(&format!(
+        if !self.recorded.exist() {
+            return self.consumer.info(&format!(
                 "the broker keeps its messages from now on, in the new session {id}"
-            )),
-            Some(_) => self.consumer.warn(&format!(
-                "the broker has forgotten the session {id}, so messages may have been lost; \
-                 let it keep sessions across restarts (Mosquitto: persistence true), and allow a user several connections"
-            )),
+            ));
+        }
+        self.losses.add(0);
+        self.consumer.warn(&format!(
+            "the broker has forgotten the session {id}, so messages may have been lost; \
+             let it keep sessions across restarts (Mosquitto: persistence true), and allow a user several connections"
+        ));
+    }
+
+    async fn on_subscribed(&mut self, out: &Output) {
+        self.consumer.set_step(Step::Waiting);
+        if self.recorded.is_outdated {
+            self.learn_dropped_filters(out).await;
+            self.losses.report(|| self.consumer.node.kv(), false).await;
+            self.recorded.replace(self.consumer, out.publisher()).await;
         }
     }
 
-    /// Unsubscribes from the filters that only another version of the program had, and records the present ones.
-    async fn record(&mut self, publisher: &mqtt::Publisher) {
-        let retained = self
-            .consumer
-            .swap_retained_record(self.filters.join("\0"))
-            .await;
-        // A cluster of `elect` that was formed anew has lost the key.
-        if self.recorded.is_none() && retained.is_some() {
-            self.recorded = retained;
-            if !publisher.is_resumed() {
-                self.on_new_session();
-            }
+    async fn learn_dropped_filters(&mut self, out: &Output) {
+        let existed = self.recorded.exist();
+        self.recorded.swap_copy(self.consumer).await;
+        if !existed && self.recorded.exist() && !out.publisher().is_resumed() {
+            self.on_new_session();
         }
-        let recorded = self
-            .recorded
-            .iter()
-            .flat_map(|it| it.split('\0').map(str::to_owned));
-        let dropped = recorded.filter(|it| mqtt::is_topic_filter(it) && !self.filters.contains(it));
-        publisher.unsubscribe_inherited(dropped.collect());
-        let kv = self.consumer.node.kv();
-        if timeout(kv.timeout(), publisher.flushed()).await.is_ok() {
-            let filters = self.recorded.insert(self.filters.join("\0"));
-            let put = Action::put(self.consumer.key(), filters.clone());
-            if let Err(error) = kv.transact(Transaction::of([put])).await {
-                self.warn("record", || {
-                    format!("cannot record its filters until it next connects: {error}")
-                });
-            }
-        }
+        self.losses
+            .on_filters_dropped(self.recorded.dropped(self.consumer));
     }
 
-    fn is_wanted(&mut self, message: &Incoming) -> bool {
-        let topic = &message.topic;
+    async fn is_wanted(&mut self, message: &Incoming, out: &Output) -> bool {
+        let (consumer, topic) = (self.consumer, &message.topic);
         // MQTT 3.1.1 replays these for every SUBSCRIBE.
         if message.retained {
             return false;
         }
-        if !self.filters.iter().any(|it| filter::matches(it, topic)) {
-            self.warn("filter", || {
-                format!("skipped a message on {topic:?}, which only a former filter matches")
-            });
-            return false;
+        let is_matched = consumer.matches(topic);
+        if *topic == consumer.own_topic && !is_matched {
+            out.publisher().unsubscribe([topic.as_str()]);
         }
         // A filter such as `#` also matches the cluster's own traffic.
-        let root = self.consumer.node.topic_root();
+        let root = consumer.node.topic_root();
         let is_below_root = |it: &String| {
             it.strip_prefix(root)
                 .is_some_and(|rest| rest.starts_with('/'))
         };
-        if is_below_root(topic) && !self.filters.iter().any(is_below_root) {
+        if is_below_root(topic) && !(is_matched && consumer.filters.iter().any(is_below_root)) {
             return false;
         }
+        // The handler gets any other topic, since a broker may have its own kinds of filters, or rewrite topics.
+        if !is_matched {
+            Box::pin(self.learn_dropped_filters(out)).await;
+            if self.losses.is_of_former_filter(topic) {
+                self.losses.add(1);
+                consumer.warn_rarely("filter", || {
+                    format!("discarded a message on {topic:?}, which only a former filter matches")
+                });
+                return false;
+            }
+        }
         if message.packet_id.is_none() {
-            self.warn("qos", || format!(
+            self.consumer.warn_rarely("qos", || format!(
                 "a message on {topic:?} arrived with QoS 0, and a failover can lose such messages; \
                  publish with QoS 1, or set Mosquitto's upgrade_outgoing_qos true"
             ));
@@ -278,11 +321,19 @@ impl<'a> Inbox<'a> {
                 self.consumer.warn(&format!(
                     "skipped a message of {size} bytes on {topic:?}: the limit is {max} MiB"
                 ));
+                self.losses.on_message(&topic, packet_id, true);
+                self.losses.add(1);
                 self.current = packet_id;
                 self.acknowledge();
             }
             Event::Overflowed => self.close().await,
+            Event::ShorterExpiry(expiry) => self.consumer.warn_rarely("expiry", || format!(
+                "the broker keeps the session for only {expiry:?} without a leader, and then its messages are lost; \
+                 raise the broker's maximum session expiry if an outage can take longer"
+            )),
             Event::Dropped { total } => {
+                // This event comes each time that the total has doubled.
+                self.losses.add(total.div_ceil(2));
                 self.consumer.warn(&format!(
                     "the handler is too slow, and {total} messages with QoS 0 were dropped"
                 ));
@@ -292,7 +343,7 @@ impl<'a> Inbox<'a> {
             Event::PublishRefused { topic, answer }
                 if answer.is_throttled() || answer.is_mishap() =>
             {
-                self.warn("publish", || {
+                self.consumer.warn_rarely("publish", || {
                     format!("the broker did not take a message on {topic:?}: {answer}")
                 });
             }
@@ -308,7 +359,7 @@ impl<'a> Inbox<'a> {
     fn on_disconnected(&mut self, reason: &DisconnectReason) -> Result<()> {
         let was_stuck = self.connection.take().is_some_and(|it| {
             let has_acked_nothing = it.awaits_ack && it.out.publisher().sent_acks() == 0;
-            it.granted < self.filters.len() || has_acked_nothing
+            it.granted < self.consumer.filters.len() || has_acked_nothing
         });
         let has_hung_up = matches!(
             reason.kind(),
@@ -324,32 +375,16 @@ impl<'a> Inbox<'a> {
         if self.hang_ups > MAX_HANG_UPS {
             return Err(Error::Refused(format!(
                 "{reason}, {MAX_HANG_UPS} times in a row: check that it allows subscriptions to {:?}, and all that the handler publishes",
-                self.filters
+                self.consumer.filters
             )));
         }
-        self.warn("disconnect", || match reason {
+        self.consumer.warn_rarely("disconnect", || match reason {
             DisconnectReason::TakenOver => {
                 "another client, such as a former leader, took the session; reconnecting".to_owned()
             }
             _ => format!("{reason}; reconnecting"),
         });
         Ok(())
-    }
-
-    /// Logs the 1st, 10th, 100th and so on of each kind of warning.
-    fn warn(&mut self, kind: &'static str, text: impl FnOnce() -> String) {
-        match *self
-            .warnings
-            .entry(kind)
-            .and_modify(|count| *count += 1)
-            .or_insert(1)
-        {
-            1 => self.consumer.warn(&text()),
-            count if count == 10_u64.pow(count.ilog10()) => self
-                .consumer
-                .warn(&format!("{} ({count} times so far)", text())),
-            _ => {}
-        }
     }
 }
 
@@ -362,7 +397,43 @@ impl Drop for Inbox<'_> {
     }
 }
 
+/// Shows that the consumer is connecting. If that takes long although its node reaches the broker, it backs off.
+async fn report_connecting(consumer: &Consumer) -> Infallible {
+    consumer.set_step(Step::Connecting);
+    let node = &consumer.node;
+    loop {
+        let limit = CONNECT_LIMIT.max(CONNECT_COMMITS * node.kv().commit_time());
+        let mut status = node.watch_status();
+        if timeout(limit, status.wait_for(|it| !it.connected))
+            .await
+            .is_ok()
+        {
+            sleep(PAUSE).await;
+        } else {
+            consumer.set_step(Step::Unreachable);
+            consumer.back_off();
+        }
+    }
+}
+
 impl Connection {
+    /// Returns the next event, or `None` after a pause.
+    async fn next_event(&mut self, consumer: &Consumer) -> Result<Option<Event>> {
+        if let Some(event) = self.events.try_next() {
+            return Ok(Some(event));
+        }
+        let pause = PAUSE.max(PAUSE_COMMITS * consumer.node.shared().commit_time.get());
+        if let Ok(event) = timeout(pause, self.events.next()).await {
+            return event.map(Some).ok_or(Error::Closed);
+        }
+        if self.out.publisher().is_broker_silent() {
+            consumer.set_step(Step::Unreachable);
+        } else if self.granted == consumer.filters.len() {
+            consumer.set_step(Step::Waiting);
+        }
+        Ok(None)
+    }
+
     /// Completes the pending publishes and acknowledgements while the lease lasts. A hand-over waits for that.
     async fn close(self) {
         tokio::select! {
@@ -376,7 +447,7 @@ impl Connection {
 fn session_options(mut options: mqtt::Options) -> mqtt::Options {
     options.persistence = Some(PERSISTENCE);
     options.max_packet = mqtt::MQTT_MAX_PACKET;
-    (options.inbound_queue, options.inbound_bytes) = (1 << 17, BUFFER_BYTES);
+    (options.inbound_queue, options.inbound_bytes) = (MAX_WAITING, BUFFER_BYTES);
     options.outbound_queue = MAX_QUEUED;
     options
 }

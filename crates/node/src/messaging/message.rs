@@ -1,6 +1,7 @@
 //! Messages, their options and their errors.
 
 use std::borrow::Cow;
+use std::time::Duration;
 
 use bytes::Bytes;
 use mqtt::ordered::CallError;
@@ -111,6 +112,9 @@ pub enum MessagingError {
         "the message was not published: the consumer has lost its connection or the lead, or the handler has ended"
     )]
     Interrupted,
+    /// A call of a consumer's handler took longer than [`ConsumeOptions::timeout`](super::ConsumeOptions::timeout).
+    #[error("the handler did not finish within its timeout of {0:?}")]
+    HandlerTimedOut(Duration),
 }
 
 impl MessagingError {
@@ -119,7 +123,7 @@ impl MessagingError {
             Self::Invalid(_) => ErrorKind::Invalid,
             Self::TooLarge { .. } => ErrorKind::TooLarge,
             Self::Refused { .. } | Self::OneConnection(_) => ErrorKind::Refused,
-            Self::Unacknowledged(_) => ErrorKind::Unknown,
+            Self::Unacknowledged(_) | Self::HandlerTimedOut(_) => ErrorKind::Unknown,
             Self::Interrupted => ErrorKind::Broker,
         }
     }

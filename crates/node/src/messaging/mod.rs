@@ -33,17 +33,24 @@ mod consumer;
 mod endpoint;
 mod filter;
 mod inbox;
+mod loss_watch;
 mod message;
+mod options;
 mod output;
+mod recorded_filters;
 mod subscription;
 mod time_slice;
+mod traits;
 
 #[doc(inline)]
 pub use mqtt::Qos;
+#[doc(inline)]
+pub use replica::ConsumerStatus;
 
 pub use self::client::Messaging;
 pub(crate) use self::endpoint::Endpoint;
 pub use self::message::{Message, MessagingError, PublishOptions};
+pub use self::options::ConsumeOptions;
 pub use self::output::Output;
 pub use self::subscription::Subscription;
 

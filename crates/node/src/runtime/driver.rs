@@ -308,7 +308,12 @@ impl Driver {
     fn follow_work(&mut self) {
         let (work, now) = (self.shared.work(), clock::now());
         let (availability, interest) = (work.availability(now), work.history.interest(now));
+        let summary = work.summary(now);
         drop(work);
+        if summary != *self.replica.work() {
+            // First, so that a status request of this step gets the latest figures.
+            self.state.inputs.insert(0, Input::SetWork(summary));
+        }
         if interest != self.replica.interest() {
             self.state.inputs.push(Input::SetInterest(interest));
         }
@@ -328,6 +333,7 @@ impl Driver {
             }
             Availability::BackingOff => log.info("backing off: for a while this node leads only if no other can"),
             Availability::Unresponsive => log.info("the program's event loop hangs: this node leads only if no other can"),
+            Availability::PartlyFailed => log.warn("a part of the work has failed: this node leads only if no other can do more"),
             Availability::Failed => {
                 log.warn("the leader's work has failed: this node leads only if no other can");
             }

@@ -15,14 +15,14 @@ use crate::common::{SOON, mqtt, until, within};
 /// Long enough that a busy machine causes no failover.
 const LEASE: Duration = Duration::from_secs(3);
 
-async fn cluster(names: &[&str], version: Version) -> TestCluster {
+pub(super) async fn cluster(names: &[&str], version: Version) -> TestCluster {
     TestCluster::start_with(names.to_vec(), move |url, name| {
         Ok(RaftNode::initialize(mqtt(url).version(version), name).election_timeout(LEASE))
     })
     .await
 }
 
-async fn lone_node(mqtt: Mqtt, dir: &TempDir) -> RaftNode {
+pub(super) async fn lone_node(mqtt: Mqtt, dir: &TempDir) -> RaftNode {
     let node = RaftNode::initialize(mqtt, "a")
         .voters(["a"])
         .insecure()
@@ -31,7 +31,7 @@ async fn lone_node(mqtt: Mqtt, dir: &TempDir) -> RaftNode {
 }
 
 /// Forwards to `out`, and fails on the payload `poison`.
-fn forward(node: RaftNode, filters: &[&str]) -> JoinHandle<Result<()>> {
+pub(super) fn forward(node: RaftNode, filters: &[&str]) -> JoinHandle<Result<()>> {
     let filters: Vec<String> = filters.iter().map(|it| it.to_string()).collect();
     tokio::spawn(async move {
         let topic = "out".to_owned();
@@ -45,24 +45,24 @@ fn forward(node: RaftNode, filters: &[&str]) -> JoinHandle<Result<()>> {
     })
 }
 
-async fn until_subscribed(node: &RaftNode, filters: &[&str]) {
+pub(super) async fn until_subscribed(node: &RaftNode, filters: &[&str]) {
     let recorded = async || node.get_str("_/consumer/test").await.ok().flatten();
     assert!(wait_for_answer(SOON, async || recorded().await == Some(filters.join("\0"))).await);
 }
 
-async fn observe(url: &str) -> (Messaging, Subscription) {
+pub(super) async fn observe(url: &str) -> (Messaging, Subscription) {
     let client = mqtt(url).messaging();
     let out = client.subscribe("out").await.unwrap();
     (client, out)
 }
 
-fn has_warned(node: &RaftNode, words: &str) -> bool {
+pub(super) fn has_warned(node: &RaftNode, words: &str) -> bool {
     node.log_lines(0)
         .iter()
         .any(|line| line.level == "warn" && line.message.contains(words))
 }
 
-async fn stop(consumer: JoinHandle<Result<()>>) {
+pub(super) async fn stop(consumer: JoinHandle<Result<()>>) {
     consumer.abort();
     assert!(consumer.await.unwrap_err().is_cancelled());
 }
@@ -298,7 +298,7 @@ async fn a_backlog_beyond_the_buffer_arrives_once_and_in_order() {
 
 #[cfg(unix)]
 #[tokio::test]
-async fn most_of_a_long_backlog_stays_at_mosquitto() {
+async fn a_failure_amid_a_long_backlog_repeats_only_its_own_message() {
     require_mosquitto!();
     const BACKLOG: usize = 8_000;
     let (broker, dir) = (
@@ -320,12 +320,6 @@ async fn most_of_a_long_backlog_stays_at_mosquitto() {
     for number in 0..1_000 {
         assert_eq!(next_text(&mut out).await, number.to_string());
     }
-    let sent = broker
-        .log()
-        .matches("Sending PUBLISH to consumer-test")
-        .count();
-    assert!((1_000..BACKLOG).contains(&sent), "{sent}");
-    // The acknowledgements that were held back have been sent too.
     let again = node.consume("test", ["in"], async |it, _| {
         Err(Error::Refused(it.text().into()))
     });

@@ -13,11 +13,13 @@ use testkit::{
 };
 use tokio::sync::{mpsc, watch};
 
-use super::plant::{Cable, DEADLINE, Forwarded, ROUND, SLOW, collect, order, start_forwarder};
+use super::plant::{
+    Cable, DEADLINE, Forwarded, ROUND, SLOW, collect, health, order, start_forwarder,
+};
 use crate::common::{mqtt, until, within};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Fault {
+pub(super) enum Fault {
     Kill,
     /// The leader reconnects, and its CONNECT arrives only when its successor is at work.
     LateConnect,
@@ -28,9 +30,11 @@ enum Fault {
     BrokerRestart,
     /// For a broker that loses what is published during its shutdown.
     IdleBrokerRestart,
+    /// The program changes its behaviour, as `plant.rs` describes.
+    Mode(&'static str),
 }
 
-const FAULTS: [Fault; 7] = [
+pub(super) const FAULTS: [Fault; 7] = [
     Fault::Kill,
     Fault::LateConnect,
     Fault::HandOver,
@@ -39,6 +43,46 @@ const FAULTS: [Fault; 7] = [
     Fault::Shutdown,
     Fault::BrokerRestart,
 ];
+
+impl Fault {
+    pub(super) async fn strike(
+        self,
+        process: &mut Process,
+        cable: &Cable,
+        restart_broker: impl FnOnce(),
+    ) {
+        match self {
+            Fault::Kill => process.kill(),
+            Fault::Freeze => process.signal(Signal::STOP),
+            Fault::Cut => cable.cut(),
+            Fault::LateConnect => {
+                cable.cut();
+                cable.resets.send_replace(());
+            }
+            Fault::HandOver => order(process, "hand over").await,
+            Fault::Shutdown => {
+                process.child.stdin = None;
+                process.expect_exit(0);
+            }
+            Fault::BrokerRestart | Fault::IdleBrokerRestart => restart_broker(),
+            Fault::Mode(mode) => order(process, mode).await,
+        }
+    }
+
+    pub(super) async fn heal(
+        self,
+        process: &mut Process,
+        cable: &Cable,
+        start: impl FnOnce() -> Process,
+    ) {
+        match self {
+            Fault::Kill | Fault::Shutdown => *process = start(),
+            Fault::Freeze => process.signal(Signal::CONT),
+            Fault::Mode(_) => order(process, "normal").await,
+            _ => cable.mend(),
+        }
+    }
+}
 
 /// How often each kind of fault has led to something.
 type Counts = BTreeMap<Fault, u64>;
@@ -168,30 +212,22 @@ async fn run(
         sensor.publish("other", "").await.unwrap();
         let leader = plant.latest.machine;
         let (process, cable) = (&mut plant.processes[leader], &cables[leader]);
-        match fault {
-            Fault::Kill => process.kill(),
-            Fault::Freeze => process.signal(Signal::STOP),
-            Fault::Cut => drop(cable.is_cut.send_replace(true)),
-            Fault::LateConnect => {
-                cable.is_cut.send_replace(true);
-                cable.resets.send_replace(());
-            }
-            Fault::HandOver => order(process, "hand over").await,
-            Fault::Shutdown => {
-                process.child.stdin = None;
-                process.expect_exit(0);
-            }
-            Fault::BrokerRestart | Fault::IdleBrokerRestart => restart_broker(),
-        }
+        fault.strike(process, cable, &mut restart_broker).await;
         send(&sensor, first + 250..first + ROUND).await;
         // The former leader returns while its successor is at work.
         plant.receive(first + 260, fault).await;
-        match fault {
-            Fault::Kill | Fault::Shutdown => plant.processes[leader] = start(leader),
-            Fault::Freeze => plant.processes[leader].signal(Signal::CONT),
-            _ => drop(cable.is_cut.send_replace(false)),
-        }
+        fault
+            .heal(&mut plant.processes[leader], cable, || start(leader))
+            .await;
         plant.receive(first + ROUND, fault).await;
+    }
+    for process in &mut plant.processes {
+        let (_, lost) = health(process).await;
+        let log = process.log();
+        assert!(
+            lost == 0 && !log.contains("queues nothing"),
+            "a false alarm: {log}"
+        );
     }
     println!(
         "{} messages passed {rounds} faults: {:?}",

@@ -4,5 +4,10 @@ mod client;
 mod consumer;
 #[cfg(unix)]
 mod faults;
+mod health;
+#[cfg(unix)]
+mod load;
+#[cfg(unix)]
+mod losses;
 #[cfg(unix)]
 mod plant;

@@ -40,12 +40,21 @@ fn process() {
     let node = runtime
         .block_on(node.log_function(|line| eprintln!("{line}")).start())
         .unwrap();
-    let forwarder = runtime.spawn(forward(node.clone(), machine.to_owned()));
+    let mode = watch::Sender::new(String::new());
+    let forwarder = runtime.spawn(forward(node.clone(), machine.to_owned(), mode.subscribe()));
+    runtime.spawn(echo(node.clone(), mode.subscribe()));
     for order in std::io::stdin().lines().map(Result::unwrap) {
         assert!(
             runtime.block_on(wait_for_answer(DEADLINE, async || match &*order {
                 "hand over" => node.transfer(None).await.is_ok(),
-                _ => is_whole(&node).await,
+                "wait for three voters" => is_whole(&node).await,
+                "health" => {
+                    let health = node.health().await.unwrap();
+                    let lost: u64 = health.consumers.iter().map(|it| it.lost).sum();
+                    println!("health {} {lost} {}", health.is_ok(), health.verdict);
+                    true
+                }
+                _ => mode.send(order.clone()).is_ok(),
             }))
         );
         println!("done");
@@ -54,11 +63,23 @@ fn process() {
     runtime.block_on(forwarder).unwrap();
 }
 
-async fn forward(node: RaftNode, machine: String) {
+/// A second consumer, which does not run in the mode `cancel`.
+async fn echo(node: RaftNode, mut mode: watch::Receiver<String>) {
+    while mode.wait_for(|it| it != "cancel").await.is_ok() {
+        tokio::select! {
+            ended = node.consume("echo", ["ping"], async |it, out| out.publish("pong", it.payload).await) => return ended.unwrap(),
+            _ = mode.wait_for(|it| it == "cancel") => {}
+        }
+    }
+}
+
+/// The handler waits in the mode `hang`, and takes long for every message in the mode `slow`.
+async fn forward(node: RaftNode, machine: String, mut mode: watch::Receiver<String>) {
     let mut serial = 0;
     let consuming = node.consume("test", ["in"], async move |message, out| {
         // Stands for work, so that a fault strikes between receiving and publishing.
-        let is_slow = message.text().parse::<u64>().unwrap() % ROUND == SLOW;
+        let is_slow = *mode.wait_for(|it| it != "hang").await.unwrap() == "slow"
+            || message.text().parse::<u64>().unwrap() % ROUND == SLOW;
         tokio::time::sleep(Duration::from_micros(if is_slow { 200_000 } else { 100 })).await;
         serial += 1;
         let (number, marked) = (message.text(), u8::from(message.redelivered));
@@ -113,6 +134,17 @@ pub(super) async fn order(process: &mut Process, order: &str) {
         "{order}: {}",
         process.log()
     );
+}
+
+/// Returns whether the verdict is ok, and how many messages are reported as lost.
+pub(super) async fn health(process: &mut Process) -> (bool, u64) {
+    order(process, "health").await;
+    let output = process.stdout();
+    let mut words = output.rsplit("health ").next().unwrap().split(' ');
+    (
+        words.next() == Some("true"),
+        words.next().unwrap().parse().unwrap(),
+    )
 }
 
 /// One publish of a forwarder.

@@ -45,7 +45,7 @@ pub use request::{Stale, StaleRead};
 pub use request_error::{RequestError, full};
 pub use snapshot::{Chunk, ChunkRequest, SaveRequest};
 pub use snapshot::{Export, Save, SavedMeta};
-pub use status::{NodeFacts, NodeReport, NodeStatus, Path, Paths, Problem};
+pub use status::{ConsumerStatus, NodeFacts, NodeReport, NodeStatus, Path, Paths, Problem};
 pub use status::{RollAnswer, RollCall};
 pub use version::{payload_version, snapshot_version};
 pub use watch::{WatchReply, WatchRequest};
@@ -80,13 +80,14 @@ pub enum Body {
     #[n(7)]
     StatusRequest,
     /// The answer, with the status of the node's tiebreaker if it has one, the nodes that it has direct paths to if it
-    /// may have any, and its report. See [`NodeFacts`].
+    /// may have any, and its report. See [`NodeFacts`]. A leader adds the consumers, if there are any.
     #[n(8)]
     Status(
         #[n(0)] NodeStatus,
         #[n(1)] Option<PairStatus>,
         #[n(2)] Option<Vec<String>>,
         #[n(3)] Option<Box<NodeReport>>,
+        #[n(4)] Option<Vec<ConsumerStatus>>,
     ),
     /// "What does your own copy say of this key?"
     #[n(9)]

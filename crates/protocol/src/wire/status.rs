@@ -5,6 +5,7 @@ use std::fmt;
 use bytes::Bytes;
 use minicbor::{Decode, Encode};
 use raft::NodeKey;
+use serde::Serialize;
 
 use crate::channel::keys::Incarnation;
 use crate::name::Metric;
@@ -116,6 +117,33 @@ pub struct NodeReport {
     pub paths: Option<Paths>,
 }
 
+/// A consumer, as the leader reports it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode, Serialize)]
+#[non_exhaustive]
+pub struct ConsumerStatus {
+    /// The consumer's name.
+    #[n(0)]
+    pub name: String,
+    /// `running`, `connecting`, `unreachable`, `stuck`, `failed` or `missing`. Later versions may add states.
+    #[n(1)]
+    pub state: String,
+    /// The node on which it runs, or `None` if it has failed or is missing.
+    #[n(2)]
+    pub node: Option<String>,
+    /// How many messages the leader's process has handled.
+    #[n(3)]
+    pub handled: u64,
+    /// How many messages are known to be lost, under all leaders.
+    #[n(4)]
+    pub lost: u64,
+    /// The milliseconds since the leader's process last finished a message, or `None` before its first.
+    #[n(5)]
+    pub idle_ms: Option<u64>,
+    /// Why the consumer needs attention, if it does.
+    #[n(6)]
+    pub problem: Option<Problem>,
+}
+
 /// The messages that have lately reached a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Paths {
@@ -142,7 +170,7 @@ pub struct Path {
 }
 
 /// Something that needs an operator's attention.
-#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode, Serialize)]
 pub struct Problem {
     /// What is wrong.
     #[n(0)]

@@ -163,7 +163,7 @@ pub enum ClientEvent {
     /// A node said how it is.
     Status(NodeStatus),
     /// A node's whole answer. [`ClientEvent::Status`] follows.
-    Facts(Box<NodeFacts>),
+    Facts(Box<NodeFacts>, Vec<crate::ConsumerStatus>),
     /// A node said what its own copy says of a key; it may be behind.
     Stale {
         /// Which node.
@@ -485,14 +485,17 @@ impl Client {
         } = incoming;
         match (body, lobby) {
             (Body::Hello(hello), true) => self.on_hello(from, hello),
-            (Body::Status(status, pair, direct_peers, report), _) => {
+            (Body::Status(status, pair, direct_peers, report, consumers), _) => {
                 if status.node == from.as_str() {
-                    self.event(ClientEvent::Facts(Box::new(NodeFacts {
-                        status: status.clone(),
-                        pair,
-                        direct_peers,
-                        report: report.map(|report| *report),
-                    })));
+                    self.event(ClientEvent::Facts(
+                        Box::new(NodeFacts {
+                            status: status.clone(),
+                            pair,
+                            direct_peers,
+                            report: report.map(|report| *report),
+                        }),
+                        consumers.unwrap_or_default(),
+                    ));
                 }
                 self.on_status(from, status);
             }

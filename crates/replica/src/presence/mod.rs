@@ -22,6 +22,7 @@
 pub(crate) mod agreed;
 mod node;
 pub(crate) mod observer;
+pub(crate) mod offers;
 pub(crate) mod session_plan;
 mod sessions;
 mod status;
@@ -40,6 +41,7 @@ use raft::{NodeKey, SessionId, Time};
 use crate::presence::agreed::AgreedNode;
 
 pub use node::{ActiveNode, Interest, PresenceRole};
+pub(crate) use offers::Offers;
 use sessions::{Announcement, EndedProcess, SeenSession};
 use status::STOPPED;
 pub(crate) use status::{Claim, Condition, OBSERVER, Status};
@@ -268,6 +270,10 @@ impl Presence {
             .map_or(Interest::Unknown, |it| it.said.claim.interest)
     }
 
+    pub(crate) fn offers(&self, name: &Name) -> Option<&Offers> {
+        self.nodes.get(name).map(|it| &it.said.claim.offers)
+    }
+
     /// What is known of a node, for the leader, which writes it to the state.
     pub(crate) fn standing(&self, name: &Name) -> Standing<'_> {
         match self.nodes.get(name).filter(|tracked| tracked.active) {
@@ -389,8 +395,11 @@ impl Presence {
         let Some(known) = self.nodes.get_mut(name) else {
             return;
         };
+        let old = &known.said.claim;
         let changed = known.active
-            && (known.said.claim.node != claim.node || known.said.claim.interest != claim.interest);
+            && (old.node != claim.node
+                || old.interest != claim.interest
+                || old.offers != claim.offers);
         if known.said.claim.is_of_process(&claim) {
             known.said.claim = claim;
         } else {

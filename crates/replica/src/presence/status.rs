@@ -11,7 +11,7 @@ use raft::NodeKey;
 use serde::{Deserialize, Serialize};
 
 use crate::presence::agreed::AgreedNode;
-use crate::presence::{ActiveNode, Interest};
+use crate::presence::{ActiveNode, Interest, Offers};
 
 /// The role of a node that shows its presence and holds no log.
 pub(crate) const OBSERVER: &str = "observer";
@@ -62,6 +62,12 @@ pub(crate) struct Status {
     /// Covers `tag` and `interest`. Older nodes would reject a `tag` that covers a field which they do not know.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     interest_tag: String,
+    /// See [`Offers`].
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    work: String,
+    /// Covers `tag` and `work`.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    work_tag: String,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -79,6 +85,7 @@ pub(crate) struct Condition {
     pub(crate) metric: Metric,
     pub(crate) tags: Tags,
     pub(crate) interest: Interest,
+    pub(crate) work: String,
 }
 
 impl Condition {
@@ -90,6 +97,7 @@ impl Condition {
             metric: Metric::default(),
             tags: Tags::default(),
             interest: Interest::Unknown,
+            work: String::new(),
         }
     }
 }
@@ -157,14 +165,23 @@ impl Status {
             tag: String::new(),
             interest: condition.interest.as_str().to_owned(),
             interest_tag: String::new(),
+            work: String::new(),
+            work_tag: String::new(),
         };
         status.tag = ring.tag(&status.tagged(root));
         if !status.interest.is_empty() {
-            status.interest_tag = ring.tag(&status.tagged_interest());
+            status.interest_tag = ring.tag(&status.tagged_field("interest", &status.interest));
         }
-        serde_json::to_vec(&status)
-            .expect("a status is plain data")
-            .into()
+        let encode = |status: &Status| serde_json::to_vec(status).expect("a status is plain data");
+        let without_work = encode(&status);
+        if condition.work.is_empty() {
+            return without_work.into();
+        }
+        status.work.clone_from(&condition.work);
+        status.work_tag = ring.tag(&status.tagged_field("work", &status.work));
+        // Other nodes would refuse the whole status if it were too large.
+        let whole = Some(encode(&status)).filter(|it| it.len() <= MAX_STATUS);
+        whole.unwrap_or(without_work).into()
     }
 
     /// What the tag covers: the cluster and every field, between bytes that none of them holds.
@@ -199,8 +216,8 @@ impl Status {
         tagged
     }
 
-    fn tagged_interest(&self) -> Vec<u8> {
-        format!("interest\n{}\n{}", self.tag, self.interest).into_bytes()
+    fn tagged_field(&self, name: &str, value: &str) -> Vec<u8> {
+        format!("{name}\n{}\n{value}", self.tag).into_bytes()
     }
 
     /// Reads a status from the topic of `node` below `root`.
@@ -217,11 +234,13 @@ impl Status {
         if status.v != 1 || status.node != node.as_str() {
             return Err(Refused::Status);
         }
-        let is_interest_valid = || {
-            status.interest.is_empty()
-                || ring.verify(&status.tagged_interest(), &status.interest_tag)
+        let is_valid = |name, value: &str, tag: &str| {
+            value.is_empty() || ring.verify(&status.tagged_field(name, value), tag)
         };
-        if !ring.verify(&status.tagged(root), &status.tag) || !is_interest_valid() {
+        if !ring.verify(&status.tagged(root), &status.tag)
+            || !is_valid("interest", &status.interest, &status.interest_tag)
+            || !is_valid("work", &status.work, &status.work_tag)
+        {
             return Err(Refused::Tag);
         }
         let sixteen = |digits: &str| -> Option<[u8; 16]> { hex_decode(digits)?.try_into().ok() };
@@ -236,6 +255,7 @@ impl Status {
             },
             count: status.count,
             interest: Interest::parse(&status.interest),
+            offers: Offers::parse(&status.work),
             node: ActiveNode {
                 name: node.clone(),
                 key: NodeKey::from_bytes(key),
@@ -256,6 +276,7 @@ pub(crate) struct Claim {
     pub(super) session: Session,
     pub(super) count: u64,
     pub(super) interest: Interest,
+    pub(super) offers: Offers,
     pub(crate) node: ActiveNode,
 }
 
@@ -268,6 +289,7 @@ impl Claim {
             session: Session::first(ADOPTED),
             count: 0,
             interest: Interest::Unknown,
+            offers: Offers::default(),
             node: agreed.as_active(),
         }
     }

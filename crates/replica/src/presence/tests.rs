@@ -36,6 +36,7 @@ fn a_status_with_any_metric_is_read_as_it_was_signed() {
             metric,
             tags: Tags::default(),
             interest: Interest::Working,
+            work: "alarms alarms/ok".to_owned(),
         };
         let birth = Status::online(&ring, speaker, 1, &condition);
         let claim = Status::parse(&ring, speaker.root, &name, &birth);

@@ -87,6 +87,7 @@ impl Replica {
                 self.set_preference(self.preference.metric, availability);
             }
             Input::SetInterest(interest) => self.set_interest(interest),
+            Input::SetWork(work) => self.set_work(work),
             Input::Relinquished => self.consensus(raft::Input::Relinquished),
             Input::SystemStopping => self.on_system_stopping(),
             Input::Leave => self.leave(),
@@ -387,7 +388,7 @@ impl Replica {
             }
             (Body::StatusRequest, _) => self.answer_status_request(&from, lobby),
             (Body::StaleRead(read), _) => self.answer_stale_read(&from, read, lobby),
-            (Body::Status(status, pair, direct_peers, report), _) => {
+            (Body::Status(status, pair, direct_peers, report, consumers), _) => {
                 if status.is_leader && !lobby {
                     self.split_brain.on_exclusive_leader(key);
                 }
@@ -397,7 +398,7 @@ impl Replica {
                     direct_peers,
                     report: report.map(|report| *report),
                 };
-                self.on_polled(from, facts);
+                self.on_polled(from, facts, consumers.unwrap_or_default());
             }
             (Body::Stale(_), _) => {}
             _ if self.phase != Phase::Running => {}
@@ -446,7 +447,8 @@ impl Replica {
         status
             .leader
             .take_if(|_| self.split_brain.senior().is_some());
-        let answer = Body::Status(status, pair, direct_peers, report.map(Box::new));
+        let consumers = Some(self.consumers()).filter(|it| !it.is_empty());
+        let answer = Body::Status(status, pair, direct_peers, report.map(Box::new), consumers);
         self.answer_where_asked(from, lobby, &answer);
     }
 

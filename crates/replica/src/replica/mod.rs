@@ -88,7 +88,9 @@ pub use interface::write_id::WriteId;
 pub use interface::{Backlog, Effect, Environment, Input};
 pub use leadership::availability::Availability;
 pub use leadership::work::{WorkEnd, WorkHistory, WorkRecord};
+pub use leadership::work_table::{ConsumerProgress, Step, WorkSummary};
 pub use serve::tasks::RecordLease;
+pub use status::consumers::KEEP_SESSIONS;
 pub use status::sizes::Sizes;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -616,12 +616,18 @@ fn bodies() -> Vec<(&'static str, Body)> {
             }),
         ),
         ("status-request", Body::StatusRequest),
-        ("status", Body::Status(node_status(), None, None, None)),
+        (
+            "status",
+            Body::Status(node_status(), None, None, None, None),
+        ),
         (
             "status-trouble",
-            Body::Status(node_in_trouble(), None, None, None),
+            Body::Status(node_in_trouble(), None, None, None, None),
         ),
-        ("status-keys", Body::Status(rotating(), None, None, None)),
+        (
+            "status-keys",
+            Body::Status(rotating(), None, None, None, None),
+        ),
         ("stale-read", Body::StaleRead(StaleRead { key: "k".into() })),
         (
             "stale",
@@ -951,7 +957,7 @@ fn frames_of_a_pair() {
         (
             "status-of-a-pair",
             OLDEST,
-            Body::Status(node_status(), Some(status), None, None),
+            Body::Status(node_status(), Some(status), None, None, None),
         ),
         ("handshake-of-a-pair", OLDEST, Body::Handshake(handshake)),
     ] {
@@ -967,7 +973,7 @@ fn frames_about_direct_paths() {
         addresses: Some(vec!["192.0.2.1:7374".into(), "[2001:db8::1]:7374".into()]),
         ..Handshake::default()
     });
-    let status = Body::Status(node_status(), None, Some(vec!["gw-2".into()]), None);
+    let status = Body::Status(node_status(), None, Some(vec!["gw-2".into()]), None, None);
     for (label, body) in [
         ("handshake-with-addresses", handshake),
         ("status-with-direct-paths", status),
@@ -996,7 +1002,7 @@ fn a_status_with_a_report() {
             misses_flag: false,
         }),
     };
-    let body = Body::Status(node_status(), None, None, Some(Box::new(report)));
+    let body = Body::Status(node_status(), None, None, Some(Box::new(report)), None);
     assert_eq!(body.version(), OLDEST);
     assert_pinned(VERSION, OLDEST, "status-with-report", &body);
 }
@@ -1148,6 +1154,7 @@ fn records() {
         metric: Metric::new(1.5).unwrap(),
         tags: Tags::default(),
         interest: crate::Interest::Unknown,
+        work: String::new(),
     };
     for (mode, ring) in [("keyed", key), ("insecure", KeyRing::insecure())] {
         let birth = Status::online(&ring, speaker, 1, &condition);

@@ -28,6 +28,7 @@ mod lone;
 mod meeting;
 mod metrics;
 mod mishaps;
+mod named_work;
 mod new_disks;
 mod newcomers;
 mod observers;

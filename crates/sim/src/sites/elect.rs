@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use raft::Time;
 use replica::{
     Bequest, Config, Failover, HandOver, Input, Metric, Name, Replica, WorkEnd, WorkHistory,
 };
@@ -27,6 +28,8 @@ const SETTLED_BOUND: Micros = 200 * SECOND;
 
 /// How long it then has to lead before the trials begin: foreign nodes are remembered, and a long lease is kept, for 30 s.
 const QUIET: Micros = 45 * SECOND;
+
+const CONSUMER: &str = "archive";
 
 #[derive(Default)]
 pub(crate) struct Elections {
@@ -54,6 +57,25 @@ struct Program {
     /// When the program starts its work, or starts it again after a failure.
     resumes_at: Option<Micros>,
     bequest: Option<Bequest>,
+    /// Whether the program has a consumer beside its other work.
+    consumes: bool,
+    /// The consumer fails whenever it runs, and is started again.
+    is_consumer_broken: bool,
+}
+
+impl Program {
+    fn run_consumer(&mut self, leads: bool, now: Time) {
+        let (work, name) = (&mut self.work, Some(CONSUMER));
+        let fails = self.is_consumer_broken && leads;
+        if !work.runs(CONSUMER) && self.consumes {
+            work.add_worker(name, &["in".to_owned()]);
+        } else if work.runs(CONSUMER) && (fails || !self.consumes) {
+            if fails {
+                work.on_failure(name, now);
+            }
+            work.remove_worker(name, WorkEnd::GaveWay, now);
+        }
+    }
 }
 
 impl Profile {
@@ -127,13 +149,15 @@ impl World {
     pub(crate) fn work_fails(&mut self, host: usize, resumes_after: Option<Micros>) {
         let (now, local) = (self.now, self.hosts[host].clock.read(self.now));
         let program = self.program(host);
-        program.work.on_failure(local);
-        program.work.remove_worker(WorkEnd::GaveWay, local);
+        program.work.on_failure(None, local);
+        program.work.remove_worker(None, WorkEnd::GaveWay, local);
         program.resumes_at = resumes_after.map(|time| now + time);
     }
 
     pub(crate) fn steps_down(&mut self, host: usize, time: Micros) {
         let local = self.hosts[host].clock.read(self.now);
+        // Some programs come back with other work.
+        self.program(host).consumes = time.is_multiple_of(2);
         let work = &mut self.program(host).work;
         work.step_down(Duration::from_micros(time), local);
     }
@@ -141,6 +165,7 @@ impl World {
     pub(super) fn work_turn(&mut self, host: usize) {
         self.expect(self.now + WORK_TURN, SiteEvent::WorkTurn { host });
         let (now, local) = (self.now, self.hosts[host].clock.read(self.now));
+        let leads = self.claimants().contains(&host);
         let program = self.program(host);
         if !std::mem::replace(&mut program.has_started, true) {
             program
@@ -148,15 +173,19 @@ impl World {
                 .get_or_insert(now + host as Micros * SECOND);
         }
         if program.resumes_at.take_if(|at| *at <= now).is_some() {
-            program.work.add_worker();
+            program.work.add_worker(None, &[]);
         }
+        program.run_consumer(leads, local);
+        let work = program.work.summary(None, local);
         let (availability, interest) = (
             program.work.availability(local),
             program.work.interest(local),
         );
         let replica = self.hosts[host].replica();
-        if replica.is_some_and(|it| (it.availability(), it.interest()) != (availability, interest))
-        {
+        if replica.is_some_and(|it| {
+            (it.availability(), it.interest(), it.work()) != (availability, interest, &work)
+        }) {
+            self.arrive(host, Input::SetWork(work));
             self.arrive(host, Input::SetAvailability(availability));
             self.arrive(host, Input::SetInterest(interest));
         }
@@ -266,6 +295,32 @@ impl World {
         self.await_leader(bound, "the best node, after a long outage", |host| {
             host == best
         });
+        if let Some(other) = nodes.into_iter().rfind(|host| *host != best) {
+            self.try_named_work(best, other);
+        }
+    }
+
+    fn try_named_work(&mut self, best: usize, other: usize) {
+        self.program(other).consumes = true;
+        self.await_leader(QUIET, "the only node with the consumer", |host| {
+            host == other
+        });
+        for host in [best, other] {
+            let program = self.program(host);
+            (program.consumes, program.is_consumer_broken) = (true, true);
+        }
+        let mut leaders = vec![other];
+        for _ in 0..120 {
+            self.run_until(self.now + WORK_TURN);
+            leaders.extend(self.claimants());
+        }
+        leaders.dedup();
+        let checker = Checker::HandOverPace;
+        assert!(
+            leaders.len() <= 5,
+            "{checker}: a consumer that fails everywhere moved the lead: {leaders:?}"
+        );
+        self.happened("the lead follows a consumer");
     }
 
     /// Gives one node the best metric, and waits until it leads a single cluster.

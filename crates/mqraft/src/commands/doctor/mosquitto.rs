@@ -287,17 +287,16 @@ fn configuration(listener: &Listener, dir: &Path) -> String {
          # Otherwise the broker holds small packets back until the one before is acknowledged: 40 ms.\n\
          set_tcp_nodelay true\n\
          \n\
-         # A frame has at most 131072 bytes; a packet has a topic and properties as well.\n\
-         message_size_limit 262144\n\
-         # Each message that is dropped from a burst at QoS 0 has to be sent again.\n\
-         max_queued_messages 10000\n\
-         max_queued_bytes 67108864\n\
-         # Statuses and mirrored keys go at QoS 1.\n\
-         max_inflight_messages 100\n\
+         # The longest backlog of a consumer. The broker drops further messages.\n\
+         max_queued_messages 100000\n\
+         # Also keeps messages that were published with QoS 0 for a consumer.\n\
+         upgrade_outgoing_qos true\n\
+         # How many messages a client with MQTT 3.1.1 gets ahead of its acknowledgements.\n\
+         max_inflight_messages 256\n\
          \n\
-         # The cluster needs no persistence: nodes say all of it again when they connect. Where others\n\
-         # need it, turn it on, and leave autosave_on_changes off: nothing moves while the broker writes.\n\
-         persistence false\n"
+         # Keeps the messages of consumers across a restart, and needs a writable persistence_location.\n\
+         # Leave autosave_on_changes off, since the broker stalls while it writes.\n\
+         persistence true\n"
     );
     text
 }

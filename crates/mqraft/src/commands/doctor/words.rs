@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use raft_over_mqtt::__private::KEEP_SESSIONS;
 use raft_over_mqtt::doctor::{Finding, Outcome, Purpose, Report, RoundTrip, Severity, Timeouts};
 use serde_json::{Value, json};
 
@@ -86,6 +87,10 @@ impl Words {
                 "this broker allows each user one session: a second login ends the first, or is refused",
             )
             .or("a cluster works with this; give each node, and each client beside them, a user of its own"),
+            Finding::KeepsMessages(true) => said("session", "messages are queued for a disconnected consumer"),
+            Finding::KeepsMessages(false) => {
+                said("session", "nothing is queued for a disconnected client, so a consumer loses messages in every failover").or(KEEP_SESSIONS)
+            }
             Finding::PacketLimit { max, announced } => packet_limit(*max, *announced),
             Finding::NameTaken => said("name", format!("a process called {id} is already running")).or(
                 format!(
@@ -423,7 +428,7 @@ fn burst(sent: usize, size: usize, arrived: usize) -> Verdict {
             "burst",
             format!("{arrived} of {sent} frames of {size} bytes came back from a burst"),
         )
-        .or("raise the broker's queues (Mosquitto: max_queued_messages 10000, max_queued_bytes 67108864): lost frames are sent again, which costs time"),
+        .or("raise the broker's queues (Mosquitto: max_queued_messages 100000, max_queued_bytes 0): lost frames are sent again, which costs time"),
         false => said("burst", format!("all {sent} frames of a burst came back")),
     };
     said.with(data)

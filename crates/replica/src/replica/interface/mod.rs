@@ -137,6 +137,8 @@ pub enum Input {
     SetAvailability(Availability),
     /// The program's interest in the lead changed.
     SetInterest(crate::presence::Interest),
+    /// The program's work or its progress changed.
+    SetWork(crate::WorkSummary),
     /// The cluster keys changed: the first seals, all are accepted. The sessions to come need a new
     /// [`SessionPlan`](crate::SessionPlan); the present one's will stays as it was left at the broker.
     SetKeys(KeyRing),

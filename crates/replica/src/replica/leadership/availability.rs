@@ -4,16 +4,25 @@
 //! nodes understand too. A node without work keeps its metric, and ranks behind the others only while one of them has
 //! work, because its program may never have any.
 //!
-//! Either kind hands over at once if it leads (`hand_over.rs`). It never refuses to lead, since its vote may be needed
+//! A node that *lacks work*, because another offers all of its work and more, publishes a reserved metric too. Each node
+//! judges only itself, so all nodes rank by the same numbers, and the lead cannot bounce between two of them.
+//!
+//! Each kind hands over at once if it leads (`hand_over.rs`). It never refuses to lead, since its vote may be needed
 //! and no other node may be better off.
+
+use std::time::Duration;
 
 use protocol::name::{Metric, Name};
 use raft::Time;
 
+use super::work_table::WorkSummary;
 use crate::presence::{ActiveNode, Interest, OBSERVER};
 use crate::replica::Replica;
 use crate::replica::status::WITNESS;
 use crate::trouble::Trouble;
+
+/// How long a leader has to start the work that another node offers, before it hands over.
+const START_GRACE: Duration = Duration::from_secs(3);
 
 /// A node's fitness to lead, best first.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -25,6 +34,8 @@ pub enum Availability {
     SteppedDown,
     /// The same, because its work has failed lately.
     BackingOff,
+    /// The same, because a part of its work has failed, and the program has not started that again.
+    PartlyFailed,
     /// The program's event loop hangs.
     Unresponsive,
     /// The work has failed, and the program has not started it again.
@@ -42,6 +53,12 @@ pub(crate) struct Preference {
     pub(super) prefers_workers: bool,
     /// Another node that can work, as of the last search.
     worker: Option<Name>,
+    work: WorkSummary,
+    /// The offers of `work`, as the status has them.
+    pub(crate) published_offers: String,
+    /// A node that offers more than this one, and since when there is one.
+    outdone_by: Option<(Name, Time)>,
+    lacks_work: bool,
     is_outdated: bool,
     /// When the availability or `prefers_workers` last changed.
     pub(super) since: Time,
@@ -55,6 +72,10 @@ impl Preference {
             interest: Interest::Unknown,
             prefers_workers: false,
             worker: None,
+            work: WorkSummary::default(),
+            published_offers: String::new(),
+            outdone_by: None,
+            lacks_work: false,
             is_outdated: false,
             since: Time(0),
         }
@@ -83,6 +104,19 @@ impl Replica {
         self.preference.interest
     }
 
+    /// The last [`Input::SetWork`](crate::Input::SetWork).
+    pub fn work(&self) -> &WorkSummary {
+        &self.preference.work
+    }
+
+    pub(crate) fn set_work(&mut self, work: WorkSummary) {
+        if work.offers != self.work().offers {
+            self.preference.published_offers = work.offers.to_field();
+            self.preference.is_outdated = true;
+        }
+        self.preference.work = work;
+    }
+
     pub(crate) fn set_interest(&mut self, interest: Interest) {
         (self.preference.interest, self.preference.is_outdated) = (interest, true);
         if interest == Interest::Stopping {
@@ -98,10 +132,13 @@ impl Replica {
         }
         (self.preference.metric, self.preference.availability) = (metric, availability);
         self.metric = match availability {
-            Availability::Ready => metric,
-            Availability::SteppedDown | Availability::BackingOff => Metric::STEPPED_DOWN,
             Availability::Unresponsive | Availability::Failed | Availability::Stalled => {
                 Metric::FAILED
+            }
+            _ if self.preference.lacks_work => Metric::IDLE,
+            Availability::Ready => metric,
+            Availability::SteppedDown | Availability::BackingOff | Availability::PartlyFailed => {
+                Metric::STEPPED_DOWN
             }
         };
         self.outdated.rank = true;
@@ -120,7 +157,7 @@ impl Replica {
 
     /// Whether this node hands over to a better one without any wait.
     pub(super) fn gives_way(&self) -> bool {
-        self.availability() != Availability::Ready || self.own_rank() != self.metric
+        self.availability() != Availability::Ready || self.own_rank() != self.preference.metric
     }
 
     /// Whether a node that could lead has arrived, changed or departed in this step.
@@ -131,12 +168,41 @@ impl Replica {
             .any(|event| event.node().role != OBSERVER)
     }
 
-    /// Decides whether idle nodes rank behind the others.
+    /// Decides whether idle nodes rank behind the others, and whether this node lacks work.
     pub(crate) fn look_for_workers(&mut self) {
-        if !std::mem::take(&mut self.preference.is_outdated) && !self.has_news_of_nodes() {
-            return;
+        let has_changed = std::mem::take(&mut self.preference.is_outdated);
+        if has_changed || self.has_news_of_nodes() {
+            self.find_worker();
+            self.find_better_offers(has_changed);
         }
-        self.preference.worker = self.find_worker();
+        let preference = &self.preference;
+        let is_due =
+            |since| preference.lacks_work || !self.leads() || self.now >= since + START_GRACE;
+        // A voter from before interests would take the reserved metric for an ordinary one.
+        let lacks_work = preference.prefers_workers
+            && preference
+                .outdone_by
+                .as_ref()
+                .is_some_and(|it| is_due(it.1));
+        if lacks_work != preference.lacks_work {
+            (self.preference.lacks_work, self.preference.since) = (lacks_work, self.now);
+            self.set_preference(self.preference.metric, self.availability());
+        }
+    }
+
+    fn find_better_offers(&mut self, have_own_changed: bool) {
+        let (last, since) = self.preference.outdone_by.take().unzip();
+        let better = self.find_node(last.as_ref(), have_own_changed, |node| {
+            let offers = self.presence.offers(&node.name);
+            node.metric < Metric::FAILED && offers.is_some_and(|it| it.exceeds(&self.work().offers))
+        });
+        self.preference.outdone_by = better.map(|name| (name, since.unwrap_or(self.now)));
+    }
+
+    fn find_worker(&mut self) {
+        self.preference.worker = self.find_node(self.preference.worker.as_ref(), false, |node| {
+            can_work(node.metric, self.presence.interest(&node.name))
+        });
         let has_worker = can_work(self.metric, self.interest()) || self.preference.worker.is_some();
         let prefers_workers = has_worker && !self.has_older_voter();
         if std::mem::replace(&mut self.preference.prefers_workers, prefers_workers)
@@ -164,21 +230,26 @@ impl Replica {
                 })
     }
 
-    /// Searches the nodes that have changed, and all others only if the last worker is gone.
-    fn find_worker(&self) -> Option<Name> {
-        let last = self.preference.worker.iter();
+    /// Searches the nodes that have changed. It searches all others only if asked to, or if the `last` match is gone.
+    fn find_node(
+        &self,
+        last: Option<&Name>,
+        searches_all: bool,
+        matches: impl Fn(&ActiveNode) -> bool,
+    ) -> Option<Name> {
+        let all = (searches_all || last.is_some()).then(|| self.presence.active());
         let changed = self
             .presence
             .pending_events()
             .iter()
             .map(|event| &event.node().name);
         let likely = last
-            .clone()
+            .into_iter()
             .chain(changed)
             .filter_map(|name| self.presence.get(name.as_str()));
         likely
-            .chain(last.flat_map(|_| self.presence.active()))
-            .find(|node| can_work(node.metric, self.presence.interest(&node.name)))
+            .chain(all.into_iter().flatten())
+            .find(|node| matches(node))
             .map(|node| node.name.clone())
     }
 

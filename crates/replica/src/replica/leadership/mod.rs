@@ -16,3 +16,4 @@ mod rank;
 mod stalls;
 pub(super) mod transfer;
 pub(super) mod work;
+pub(super) mod work_table;

@@ -6,6 +6,7 @@ use raft::Time;
 use serde::{Deserialize, Serialize};
 
 use super::availability::Availability;
+use super::work_table::{ConsumerProgress, Fitness, WorkSummary, WorkTable};
 use crate::presence::Interest;
 
 /// How long a node stays behind the others after its work has failed. Each further failure doubles it.
@@ -35,18 +36,21 @@ pub enum WorkEnd {
 }
 
 /// A program's work, failures and step-downs. It outlives the [`Replica`](crate::Replica) when the node joins another cluster.
+///
+/// The argument `consumer` names the work. `None` stands for all work that is no consumer.
 #[derive(Clone, Debug, Default)]
 pub struct WorkHistory {
-    /// How many calls such as `lead` and `consume` are running.
-    workers: usize,
+    table: WorkTable,
     last_end: Option<(WorkEnd, Time)>,
     is_watched: bool,
     is_stopping: bool,
     is_unresponsive: bool,
     stepped_down_until: Time,
-    has_failed: bool,
+    /// The length and the end of the latest back-off, of whichever work.
     back_off: Duration,
     back_off_until: Time,
+    /// The end of a back-off for all work, after a crash or a hang.
+    all_back_off_until: Time,
     started_at: Option<Time>,
     crashes: u32,
 }
@@ -68,6 +72,7 @@ impl WorkHistory {
         if wall_clock.abs_diff(until) < FAILURE_MEMORY {
             history.back_off = Duration::from_millis(record.back_off).min(LONGEST_BACK_OFF);
             history.back_off_until = now + until.saturating_sub(wall_clock).min(history.back_off);
+            history.all_back_off_until = history.back_off_until;
         }
         if record
             .started_at
@@ -96,17 +101,34 @@ impl WorkHistory {
         }
     }
 
-    /// A call such as `lead` begins to wait for the lead. That ends a failure, but not its back-off.
-    pub fn add_worker(&mut self) {
-        self.workers += 1;
-        self.has_failed = false;
+    /// A call such as `lead` begins to wait for the lead. That ends the failure of this work, but not its back-off.
+    pub fn add_worker(&mut self, consumer: Option<&str>, filters: &[String]) {
+        self.table.row(consumer).add_worker(filters);
     }
 
-    /// Such a call has ended.
-    pub fn remove_worker(&mut self, end: WorkEnd, now: Time) {
-        self.workers = self.workers.saturating_sub(1);
+    /// Whether a call of `consume` with this name is running.
+    pub fn runs(&self, consumer: &str) -> bool {
+        self.table
+            .get(Some(consumer))
+            .is_some_and(|row| row.workers > 0)
+    }
+
+    /// Returns a consumer's progress, for it to update.
+    pub fn progress(&mut self, consumer: &str) -> &mut ConsumerProgress {
+        &mut self.table.row(Some(consumer)).progress
+    }
+
+    /// Forgets a consumer and its failure.
+    pub fn remove_consumer(&mut self, consumer: &str) {
+        self.table.remove(consumer);
+    }
+
+    /// A call such as `lead` has ended.
+    pub fn remove_worker(&mut self, consumer: Option<&str>, end: WorkEnd, now: Time) {
+        self.table.row(consumer).remove_worker(end);
+        self.table.prune(now);
         self.last_end = Some((end, now));
-        if self.workers == 0 {
+        if !self.table.has_workers() {
             self.on_clean_end();
         }
     }
@@ -129,7 +151,7 @@ impl WorkHistory {
 
     /// The program has got the lead. Returns whether that starts a worker's work.
     pub fn on_lead_granted(&mut self, now: Time) -> bool {
-        self.started_at = (self.workers > 0).then_some(now);
+        self.started_at = self.table.has_workers().then_some(now);
         self.started_at.is_some()
     }
 
@@ -157,31 +179,60 @@ impl WorkHistory {
     }
 
     /// The work has failed.
-    pub fn on_failure(&mut self, now: Time) {
-        (self.has_failed, self.started_at) = (true, None);
-        self.back_off(now);
+    pub fn on_failure(&mut self, consumer: Option<&str>, now: Time) {
+        self.started_at = None;
+        self.table.row(consumer).on_failure(now);
+        self.back_off_work(consumer, now);
     }
 
     /// Whether the work has failed, and has not been started again.
-    pub fn has_failed(&self) -> bool {
-        self.has_failed
+    pub fn has_failed(&self, consumer: Option<&str>) -> bool {
+        self.table
+            .get(consumer)
+            .is_some_and(|row| row.failed.is_some())
     }
 
-    /// Starts the next back-off.
+    /// Starts the next back-off for all work.
     pub fn back_off(&mut self, now: Time) {
+        self.all_back_off_until = self.next_back_off(now);
+    }
+
+    /// Starts the next back-off for this work alone.
+    pub fn back_off_work(&mut self, consumer: Option<&str>, now: Time) {
+        self.table.row(consumer).back_off_until = self.next_back_off(now);
+    }
+
+    fn next_back_off(&mut self, now: Time) -> Time {
         let is_repeated = now.since(self.back_off_until) < FAILURE_MEMORY;
         let doubled = 2 * self.back_off * u32::from(is_repeated);
         self.back_off = doubled.clamp(FIRST_BACK_OFF, LONGEST_BACK_OFF);
         self.back_off_until = now + self.back_off;
+        self.back_off_until
+    }
+
+    /// Returns the state of the work at `now`. A handler that takes longer than `stall_timeout` is reported as stuck.
+    pub fn summary(&self, stall_timeout: Option<Duration>, now: Time) -> WorkSummary {
+        let can_lead =
+            !self.is_stopping && now >= self.stepped_down_until.max(self.all_back_off_until);
+        WorkSummary {
+            stall_timeout,
+            ..self.table.summary(can_lead, now)
+        }
     }
 
     /// The availability at `now`.
     pub fn availability(&self, now: Time) -> Availability {
-        if self.has_failed {
+        let (best, worst) = self
+            .table
+            .fitness(now)
+            .unwrap_or((Fitness::Fit, Fitness::Fit));
+        if best == Fitness::Failed {
             Availability::Failed
         } else if self.is_unresponsive {
             Availability::Unresponsive
-        } else if now < self.back_off_until {
+        } else if worst == Fitness::Failed {
+            Availability::PartlyFailed
+        } else if worst == Fitness::BackingOff || now < self.back_off_until {
             Availability::BackingOff
         } else if now < self.stepped_down_until || matches!(self.end(), Some((WorkEnd::GaveWay, _)))
         {
@@ -195,10 +246,12 @@ impl WorkHistory {
     pub fn interest(&self, now: Time) -> Interest {
         match self.end() {
             _ if self.is_stopping => Interest::Stopping,
-            None if self.workers > 0 => Interest::Working,
+            _ if self.table.has_workers() || self.awaits_retry(now) => Interest::Working,
             None if !self.is_watched => Interest::Idle,
             Some((WorkEnd::GaveWay, _)) => Interest::Idle,
-            Some((WorkEnd::Cancelled, at)) if now >= at + CANCEL_GRACE && !self.has_failed => {
+            Some((WorkEnd::Cancelled, at))
+                if now >= at + CANCEL_GRACE && !self.has_failed(None) =>
+            {
                 Interest::Cancelled
             }
             _ => Interest::Watching,
@@ -208,15 +261,24 @@ impl WorkHistory {
     /// When the availability or the interest may next change by itself.
     pub fn deadline(&self, now: Time) -> Option<Time> {
         let grace = self.end().map(|(_, at)| at + CANCEL_GRACE);
-        [self.stepped_down_until, self.back_off_until]
-            .into_iter()
-            .chain(grace)
-            .filter(|at| now < *at)
-            .min()
+        [
+            self.stepped_down_until,
+            self.back_off_until,
+            self.all_back_off_until,
+        ]
+        .into_iter()
+        .chain(grace)
+        .chain(self.table.deadlines())
+        .filter(|at| now < *at)
+        .min()
+    }
+
+    fn awaits_retry(&self, now: Time) -> bool {
+        matches!(self.table.fitness(now), Some((Fitness::BackingOff, _)))
     }
 
     fn end(&self) -> Option<(WorkEnd, Time)> {
-        self.last_end.filter(|_| self.workers == 0)
+        self.last_end.filter(|_| !self.table.has_workers())
     }
 }
 
@@ -227,7 +289,7 @@ mod tests {
     #[test]
     fn a_hang_costs_a_back_off_only_after_work_has_run() {
         let mut work = WorkHistory::default();
-        work.add_worker();
+        work.add_worker(None, &[]);
         for expected in [Availability::Ready, Availability::BackingOff] {
             work.set_unresponsive(true, Time(0));
             work.set_unresponsive(false, Time(0));
@@ -241,12 +303,12 @@ mod tests {
         let (mut work, mut now) = (WorkHistory::default(), Time(0));
         let mut fail_after = |seconds| {
             now = now + Duration::from_secs(seconds);
-            work.on_failure(now);
+            work.on_failure(None, now);
             assert_eq!(
                 work.availability(now + LONGEST_BACK_OFF),
                 Availability::Failed
             );
-            work.add_worker();
+            work.add_worker(None, &[]);
             assert_eq!(work.availability(now), Availability::BackingOff);
             let end = work.deadline(now).unwrap();
             assert_eq!(work.availability(end), Availability::Ready);
@@ -273,7 +335,7 @@ mod tests {
             wall_clock(after),
             Time(0),
         );
-        work.add_worker();
+        work.add_worker(None, &[]);
         work.deadline(Time(0))
             .map_or(0, |at| at.since(Time(0)).as_secs())
     }
@@ -282,7 +344,7 @@ mod tests {
     fn the_back_off_outlasts_restarts_whatever_the_wall_clock_does() {
         let mut work = WorkHistory::default();
         let remaining = [1, 1, 60, 1, -100, 1_000, 1, -1_800_000_000].map(|after| {
-            work.on_failure(Time(0));
+            work.on_failure(None, Time(0));
             restart(&mut work, after)
         });
         assert_eq!(remaining, [9, 19, 0, 79, 160, 0, 9, 0]);
@@ -291,7 +353,7 @@ mod tests {
     #[test]
     fn only_a_series_of_early_crashes_counts_as_a_failure() {
         let mut work = WorkHistory::default();
-        work.add_worker();
+        work.add_worker(None, &[]);
         let remaining = [5, 5, 60, 5, 5, 5, 5].map(|after| {
             work.on_lead_granted(Time(0));
             restart(&mut work, after)
@@ -308,9 +370,9 @@ mod tests {
         ] {
             let mut work = WorkHistory::default();
             assert_eq!(work.interest(Time(0)), Interest::Idle);
-            (0..2).for_each(|_| work.add_worker());
+            (0..2).for_each(|_| work.add_worker(None, &[]));
             for expected in [Interest::Working, interest] {
-                work.remove_worker(end, Time(0));
+                work.remove_worker(None, end, Time(0));
                 assert_eq!(work.interest(Time(0) + CANCEL_GRACE), expected);
             }
         }

@@ -10,6 +10,7 @@ use raft::{Role, Time};
 
 use crate::presence::{Condition, Status};
 use crate::replica::status::WITNESS;
+use crate::replica::status::consumers::MissingConsumers;
 use crate::replica::status::hint::LeaderHint;
 use crate::replica::{Effect, Phase, Replica};
 
@@ -39,6 +40,7 @@ pub(crate) struct StatusBoard {
     /// Another MQTT client has replaced the status.
     is_replaced: bool,
     pub(crate) hint: LeaderHint,
+    pub(super) missing: MissingConsumers,
     pub(crate) config_problem: Option<protocol::wire::Problem>,
 }
 
@@ -81,6 +83,7 @@ impl Replica {
             metric: self.metric,
             tags: self.board.tags.clone(),
             interest: self.interest(),
+            work: self.preference.published_offers.clone(),
         }
     }
 

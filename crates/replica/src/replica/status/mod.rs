@@ -5,6 +5,7 @@
 //! the broker. `poll.rs` collects the statuses of the other nodes.
 
 pub(super) mod board;
+pub(super) mod consumers;
 pub(super) mod hint;
 pub(super) mod paths;
 pub(super) mod poll;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use protocol::name::Name;
-use protocol::wire::{Body, NodeFacts, Paths, Problem};
+use protocol::wire::{Body, ConsumerStatus, NodeFacts, Paths, Problem};
 use raft::Time;
 
 use crate::replica::{Phase, Replica};
@@ -25,6 +25,8 @@ pub(crate) struct Poll {
     answers: BTreeMap<Name, (Time, NodeFacts)>,
     /// This node's own paths at the end of the last poll.
     own_paths: Option<Paths>,
+    /// The last node that has answered as the leader, and its consumers.
+    consumers: Option<(Name, Vec<ConsumerStatus>)>,
 }
 
 impl Replica {
@@ -56,6 +58,14 @@ impl Replica {
         nodes
     }
 
+    /// The consumers, as the leader has last reported them.
+    pub fn polled_consumers(&self) -> Vec<ConsumerStatus> {
+        match &self.poll.consumers {
+            Some((from, consumers)) if self.leader().as_ref() == Some(from) => consumers.clone(),
+            _ => self.consumers(),
+        }
+    }
+
     /// Why this node can ask no other node, if that is so.
     pub fn cut_off(&self) -> Option<Problem> {
         let refusal = self.site.refusals.iter().flatten().next();
@@ -67,12 +77,20 @@ impl Replica {
         self.others_there().into_iter().map(|it| it.name).collect()
     }
 
-    pub(crate) fn on_polled(&mut self, from: Name, facts: NodeFacts) {
+    pub(crate) fn on_polled(
+        &mut self,
+        from: Name,
+        facts: NodeFacts,
+        consumers: Vec<ConsumerStatus>,
+    ) {
         // Roll calls bring statuses too.
         let is_wanted = self.poll.running.is_some() || self.poll.ended_at.is_some();
         let has_room = self.poll.answers.len() < MAX_ANSWERS || self.is_member(facts.status.key);
         let is_other = facts.status.node == from.as_str() && from != self.endpoint.name;
         if is_wanted && has_room && is_other {
+            if facts.status.leader.as_deref() == Some(from.as_str()) {
+                self.poll.consumers = Some((from.clone(), consumers));
+            }
             self.poll.answers.insert(from, (self.now, facts));
         }
     }
@@ -122,6 +140,7 @@ impl Replica {
             ended_at: Some(self.now),
             answers,
             own_paths: self.paths(),
+            consumers: self.poll.consumers.take(),
         };
     }
 }

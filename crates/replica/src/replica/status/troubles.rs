@@ -15,9 +15,11 @@ impl Replica {
     pub fn troubles(&self) -> Vec<Trouble> {
         let mut troubles = self.logged_troubles();
         // These have log lines of their own: one for each failure, each lost disk and each connection attempt.
-        troubles.extend(
-            (self.availability() == Availability::BackingOff).then_some(Trouble::WorkFailedLately),
-        );
+        troubles.extend(match self.availability() {
+            Availability::BackingOff => Some(Trouble::WorkFailedLately),
+            Availability::PartlyFailed => Some(Trouble::WorkPartlyFailed),
+            _ => None,
+        });
         troubles.extend(self.wiped());
         troubles.extend(self.lost_brokers());
         if let Some(cut_off) = self.ask_pair(Pair::cut_off_trouble) {
@@ -42,6 +44,7 @@ impl Replica {
             .chain(self.lobby.standing_trouble().cloned())
             .chain(self.conflict_troubles())
             .chain(self.cancelled_work())
+            .chain(self.consumer_troubles())
             .chain(self.room.filling())
             .chain(self.disk.troubles())
             .chain(self.board.config_problem.clone().map(Trouble::Config))
@@ -51,6 +54,7 @@ impl Replica {
 
     /// Emits an event for each trouble that has ended, begun or changed in this step.
     pub(crate) fn report_troubles(&mut self) {
+        self.search_missing_consumers();
         let present = self.logged_troubles();
         if present == self.reported_troubles || self.phase == Phase::Stopped {
             return;

@@ -1,0 +1,59 @@
+//! What a node's consumers have found out about their broker.
+
+use std::panic::AssertUnwindSafe;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+
+use bytes::Bytes;
+use tokio::sync::Mutex;
+
+use super::Endpoint;
+use crate::brokers::session_trial::SessionTrial;
+
+#[derive(Default)]
+pub(super) struct BrokerTraits {
+    /// Whether a gap in the packet ids means that messages were dropped.
+    pub(super) skips_ids: OnceLock<bool>,
+    is_unfit: AtomicBool,
+    /// Whether the broker has kept a message for an absent session. Locked while the tests run.
+    has_passed: AssertUnwindSafe<Mutex<bool>>,
+}
+
+impl BrokerTraits {
+    /// Whether the broker is known to queue nothing for an absent session.
+    pub(super) fn is_unfit(&self) -> bool {
+        self.is_unfit.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn is_testing(&self) -> bool {
+        self.has_passed.try_lock().is_err()
+    }
+
+    /// Runs the tests that have no result yet. It repeats a failed one, since the broker may have new settings.
+    pub(super) async fn test(endpoint: Arc<Endpoint>, topic: String) -> Option<()> {
+        let traits = &endpoint.traits;
+        let mut has_passed = traits.has_passed.try_lock().ok()?;
+        let trial = SessionTrial {
+            options: endpoint.options().await.ok()?,
+            client_ids: [endpoint.client_id().ok()?, endpoint.client_id().ok()?],
+            topic,
+            payload: Bytes::new(),
+        };
+        if traits.skips_ids.get().is_none()
+            && let Some(skips_ids) = trial.skips_ids().await
+        {
+            traits.skips_ids.get_or_init(|| skips_ids);
+        }
+        if !*has_passed {
+            *has_passed = trial.keeps_messages().await?;
+            traits.is_unfit.store(!*has_passed, Ordering::Relaxed);
+        }
+        if !*has_passed {
+            endpoint.log.warn(&format!(
+                "the broker queues nothing for a disconnected client, so each consumer loses messages in every failover; {}",
+                replica::KEEP_SESSIONS
+            ));
+        }
+        Some(())
+    }
+}

@@ -1,0 +1,158 @@
+//! The leader's report on all consumers: its own, those that other nodes offer, and those that have a session.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use protocol::state::KeyRange;
+use protocol::state::reserved::CONSUMERS;
+use protocol::wire::{ConsumerStatus, Problem};
+use raft::Time;
+
+use crate::replica::{ConsumerProgress, Replica, Step};
+use crate::trouble::Trouble;
+
+/// How often the leader looks for missing consumers. It logs those that it misses twice in a row.
+const SEARCH_INTERVAL: Duration = Duration::from_secs(5);
+
+/// How many consumers a status lists, so that it fits into a frame. Those with a problem come first.
+const MAX_LISTED: usize = 128;
+
+/// The remedy for a broker that keeps no messages for a disconnected client.
+pub const KEEP_SESSIONS: &str = "let it keep persistent sessions (Mosquitto 2.0.12 to 2.0.22: remove `per_listener_settings true`)";
+
+/// The results of the searches for missing consumers.
+#[derive(Default)]
+pub(crate) struct MissingConsumers {
+    next_search: Time,
+    last: BTreeSet<String>,
+    lasting: Vec<String>,
+}
+
+impl Replica {
+    /// Returns the status of each consumer, or nothing unless this node leads.
+    pub fn consumers(&self) -> Vec<ConsumerStatus> {
+        if !self.leads() {
+            return Vec::new();
+        }
+        let mut names = self.missing_consumers();
+        names.extend(self.work().consumers.keys().cloned());
+        let mut all = Vec::from_iter(names.iter().map(|name| self.consumer(name)));
+        all.sort_by_key(|it| it.problem.is_none());
+        all.truncate(MAX_LISTED);
+        all
+    }
+
+    pub(super) fn search_missing_consumers(&mut self) {
+        if !self.leads() {
+            self.board.missing = MissingConsumers::default();
+        } else if self.now >= self.board.missing.next_search {
+            let last = self.missing_consumers();
+            self.board.missing = MissingConsumers {
+                next_search: self.now + SEARCH_INTERVAL,
+                lasting: last
+                    .intersection(&self.board.missing.last)
+                    .cloned()
+                    .collect(),
+                last,
+            };
+        }
+    }
+
+    /// The problems that a consumer cannot log itself, because it is missing or stuck.
+    pub(super) fn consumer_troubles(&self) -> impl Iterator<Item = Trouble> {
+        let work = self.work();
+        let stuck = work
+            .consumers
+            .iter()
+            .filter(|(_, (it, _))| work.is_stuck(it.step, self.now));
+        let missing = self
+            .board
+            .missing
+            .lasting
+            .iter()
+            .filter(|it| !work.consumers.contains_key(*it));
+        let names = stuck.map(|(name, _)| name).chain(missing);
+        names.filter_map(|name| self.consumer(name).problem.map(Trouble::Consumer))
+    }
+
+    fn missing_consumers(&self) -> BTreeSet<String> {
+        let range = KeyRange::Prefix(CONSUMERS.into());
+        let recorded = self
+            .store
+            .pairs_of(&range)
+            .filter_map(|(key, _)| str::from_utf8(&key[CONSUMERS.len()..]).ok());
+        let offers = self
+            .presence
+            .active()
+            .filter_map(|node| self.presence.offers(&node.name));
+        recorded
+            .chain(offers.flat_map(|it| it.consumers()))
+            .filter(|name| {
+                crate::Name::new(name).is_ok() && !self.work().consumers.contains_key(*name)
+            })
+            .map(str::to_owned)
+            .collect()
+    }
+
+    fn consumer(&self, name: &str) -> ConsumerStatus {
+        let own = self.work().consumers.get(name).copied();
+        let (progress, has_failed) = own.unwrap_or_default();
+        let (state, problem) = self.judge_consumer(own);
+        let mut status = ConsumerStatus::default();
+        (status.name, status.state) = (name.to_owned(), state.to_owned());
+        status.node = (own.is_some() && !has_failed).then(|| self.name().to_string());
+        (status.handled, status.lost) = (progress.handled, progress.lost);
+        status.idle_ms = progress
+            .handled_at
+            .map(|at| self.now.since(at).as_millis() as u64);
+        status.problem = problem
+            .map(|(text, remedy)| Problem::new(format!("the consumer {name} {text}"), remedy));
+        status
+    }
+
+    /// Returns a consumer's state, and its most serious problem with the remedy.
+    fn judge_consumer(
+        &self,
+        own: Option<(ConsumerProgress, bool)>,
+    ) -> (&'static str, Option<(&'static str, &'static str)>) {
+        let (state, text, remedy) = match own {
+            None => (
+                "missing",
+                "runs nowhere, since the leader does not have it",
+                "start it on every node, or delete its session with `remove_consumer`",
+            ),
+            Some((_, true)) => (
+                "failed",
+                "has failed on the leader",
+                "look for the cause in the program's log, and start it again",
+            ),
+            Some((it, _)) if it.step == Step::Connecting => (
+                "connecting",
+                "is not connected to its session",
+                "if that lasts, the leader's log says why",
+            ),
+            Some((it, _)) if it.step == Step::Unreachable => (
+                "unreachable",
+                "cannot reach its session",
+                "look for the cause in the logs of the leader and the broker",
+            ),
+            Some((it, _)) if self.work().is_stuck(it.step, self.now) => (
+                "stuck",
+                "has been in one call of its handler for longer than the stall timeout",
+                "give the consumer a `timeout`, so that another node takes over, or raise `stall_timeout` if the handler is just slow",
+            ),
+            Some((it, _)) if it.is_broker_unfit => (
+                "running",
+                "loses messages in every failover, since the broker queues none while it is disconnected",
+                KEEP_SESSIONS,
+            ),
+            Some((it, _)) if self.now < it.loss_shown_until => (
+                "running",
+                "has lost messages in the last ten minutes",
+                "the leaders' logs name the cause, which is usually a full queue (Mosquitto: raise max_queued_messages)",
+            ),
+            Some(_) => return ("running", None),
+        };
+        (state, Some((text, remedy)))
+    }
+}
