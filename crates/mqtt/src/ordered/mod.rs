@@ -7,8 +7,11 @@ mod caller;
 mod outbox;
 mod subscriptions;
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep_until};
 
 pub use self::caller::Caller;
 use self::outbox::Outbox;
@@ -101,6 +104,34 @@ impl Client {
     /// Returns the handle that [disconnects](Publisher::disconnect) this client.
     pub fn publisher(&self) -> &Publisher {
         &self.publisher
+    }
+
+    /// Refuses further calls, and completes the publishes that were made so far. Incoming messages are discarded.
+    ///
+    /// Gives up when an attempt to connect fails, or when no call completes for `patience`.
+    pub async fn drain(&mut self, patience: Duration) {
+        self.calls.close();
+        while let Some((call, caller)) = self.calls.recv().await {
+            self.outbox.push(call, caller);
+        }
+        let (mut least, mut deadline) = (usize::MAX, Instant::now());
+        loop {
+            self.outbox.advance();
+            let Some(backlog) = self.outbox.backlog() else {
+                return;
+            };
+            if backlog < least {
+                (least, deadline) = (backlog, Instant::now() + patience);
+            }
+            tokio::select! {
+                event = self.events.next() => match event {
+                    None | Some(Event::Disconnected { epoch: None, .. }) => return,
+                    Some(event) => self.outbox.on_event(&event),
+                },
+                () = self.outbox.progress() => {}
+                () = sleep_until(deadline) => return,
+            }
+        }
     }
 
     /// Returns the next event, or `None` after a disconnect or once no call can follow. This method is cancel safe.

@@ -59,6 +59,14 @@ impl Outbox {
         });
     }
 
+    /// The number of unfinished calls, or `None` if no caller is waiting for a publish.
+    pub(crate) fn backlog(&self) -> Option<usize> {
+        let sent = self.sent.iter().map(|(pending, _)| pending);
+        sent.chain(&self.waiting)
+            .any(|it| it.call.kind == Kind::Publish && !it.caller.is_cancelled())
+            .then_some(self.sent.len() + self.waiting.len())
+    }
+
     pub(crate) fn on_event(&mut self, event: &Event) {
         let ask = match event {
             Event::Connected { epoch } => {

@@ -8,11 +8,11 @@ use mqtt::Qos;
 use mqtt::ordered::{Call, Kind};
 use tokio::sync::watch;
 
-use super::connection::Connection;
+use super::connection::{Closing, Connection};
 use super::message::check_characters;
 use super::{Endpoint, PublishOptions, Subscription, filter};
 use crate::brokers::connection::Mqtt;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::handle::shared::lock;
 use crate::log::Log;
 
@@ -28,7 +28,7 @@ struct Inner {
     endpoint: Arc<Endpoint>,
     pool: Mutex<Pool>,
     /// The task of each connection holds a receiver.
-    is_closed: watch::Sender<bool>,
+    closing: watch::Sender<Option<Closing>>,
 }
 
 /// Brokers differ in how many copies of a message they send for overlapping filters, and would repeat retained
@@ -52,7 +52,7 @@ impl Messaging {
         Messaging(Arc::new(Inner {
             endpoint: Arc::new(endpoint),
             pool: Mutex::default(),
-            is_closed: watch::Sender::new(false),
+            closing: watch::Sender::new(None),
         }))
     }
 
@@ -81,6 +81,9 @@ impl Messaging {
         options: PublishOptions,
     ) -> Result<()> {
         check_characters(topic.as_ref())?;
+        if self.0.closing.borrow().is_some() {
+            return Err(Error::Closed);
+        }
         let call = Call {
             kind: Kind::Publish,
             topic: topic.as_ref().to_owned(),
@@ -113,9 +116,11 @@ impl Messaging {
     }
 
     /// Sends what is queued, disconnects, and ends all subscriptions. A node or client does this when it stops.
+    ///
+    /// The queued publishes fail if the broker cannot be reached, or accepts none of them for five seconds.
     pub async fn close(&self) {
-        self.begin_to_close();
-        self.0.is_closed.closed().await;
+        self.0.closing.send_replace(Some(Closing::Drain));
+        self.0.closing.closed().await;
     }
 
     /// Turns the [warnings on stderr](crate::NodeBuilder::stderr_warnings) on or off. A node's client shares its setting.
@@ -123,8 +128,10 @@ impl Messaging {
         self.0.endpoint.log.stderr.set_on(is_on);
     }
 
-    pub(crate) fn begin_to_close(&self) {
-        self.0.is_closed.send_replace(true);
+    /// Closes as a crash would.
+    #[cfg(feature = "testing")]
+    pub(crate) fn abort(&self) {
+        self.0.closing.send_replace(Some(Closing::Discard));
     }
 
     pub(crate) fn endpoint(&self) -> &Endpoint {
@@ -152,7 +159,7 @@ impl Messaging {
     }
 
     fn connect(&self) -> Arc<Connection> {
-        Connection::open(Arc::clone(&self.0.endpoint), self.0.is_closed.subscribe())
+        Connection::open(Arc::clone(&self.0.endpoint), self.0.closing.subscribe())
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use mqtt::ordered::{Call, CallError, Caller, Client};
 use mqtt::{DisconnectReason, Event};
@@ -13,6 +14,17 @@ use super::{Endpoint, Message, filter};
 use crate::error::{Error, Result};
 use crate::handle::shared::lock;
 use crate::log::outage::Outage;
+
+/// How long a connection that is closing waits for the broker to accept the next message.
+const DRAIN_PATIENCE: Duration = Duration::from_secs(5);
+
+/// What a connection does with its queued publishes when it closes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Closing {
+    Drain,
+    #[cfg(feature = "testing")]
+    Discard,
+}
 
 /// The subscriptions, keyed by filter. No two of them overlap.
 type Routes = Arc<Mutex<HashMap<String, Route>>>;
@@ -29,7 +41,7 @@ pub(super) struct Connection {
 impl Connection {
     pub(super) fn open(
         endpoint: Arc<Endpoint>,
-        is_closed: watch::Receiver<bool>,
+        closing: watch::Receiver<Option<Closing>>,
     ) -> Arc<Connection> {
         let (calls, queued) = mpsc::unbounded_channel();
         let router = Router {
@@ -39,7 +51,7 @@ impl Connection {
             outage: Outage::default(),
         };
         let (routes, refusals) = (Arc::clone(&router.routes), router.refusals.subscribe());
-        tokio::spawn(router.run(queued, is_closed));
+        tokio::spawn(router.run(queued, closing));
         Arc::new(Connection {
             calls,
             routes,
@@ -92,18 +104,21 @@ impl Router {
     async fn run(
         mut self,
         calls: mpsc::UnboundedReceiver<(Call, Caller)>,
-        mut is_closed: watch::Receiver<bool>,
+        mut closing: watch::Receiver<Option<Closing>>,
     ) -> Result<()> {
         let options = self.endpoint.options().await?;
         let mut client = Client::start(options, self.endpoint.client_id()?, calls)?;
         loop {
             let event = tokio::select! {
                 biased;
-                Ok(_) = is_closed.wait_for(|is_closed| *is_closed) => None,
+                Ok(_) = closing.wait_for(Option::is_some) => None,
                 event = client.next() => event,
             };
             let Some(event) = event else { break };
             self.on_event(event);
+        }
+        if *closing.borrow() == Some(Closing::Drain) {
+            client.drain(DRAIN_PATIENCE).await;
         }
         client.publisher().disconnect().await;
         Ok(())

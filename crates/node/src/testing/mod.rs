@@ -384,7 +384,7 @@ impl Drop for Process {
         // The test's tasks outlive the node, unlike those of a real process, and must see that it has ended.
         let shared = self.node.shared();
         shared.set_leases(Default::default());
-        self.node.messaging().begin_to_close();
+        self.node.messaging().abort();
         shared.end();
         shared.status.send_modify(|status| {
             status.connected = false;
