@@ -5,6 +5,8 @@ pub use crate::clock::nap;
 pub use crate::doctor::probe::{Probe, Probed};
 pub use crate::files::archive::{check_snapshot_path, is_unused_data_dir, replace_file};
 pub use crate::handle::builder::STALL_TIMEOUT;
+pub use crate::handle::ending::Ending;
+pub use crate::handle::leadership::FINISH_TIMEOUT;
 pub use crate::handle::worker::Worker;
 pub use crate::json_api::{JsonApi, JsonChanges, JsonReply};
 pub use crate::log::outage::Outage;
@@ -28,4 +30,9 @@ pub use tokio::sync::watch;
 pub fn announce_shutdown(node: &crate::RaftNode) {
     node.shared().work().history.on_stopping();
     node.wake();
+}
+
+/// Adds a warning to a node's log.
+pub fn warn(node: &crate::RaftNode, line: &str) {
+    node.logger().warn(line);
 }

@@ -259,6 +259,9 @@ pub enum Error {
     /// Publishing, subscribing or consuming failed.
     #[error(transparent)]
     Messaging(#[from] crate::messaging::MessagingError),
+    /// A write through [`Leadership::kv`](crate::Leadership::kv) came after the end of that leadership. Nothing was changed.
+    #[error("the write was refused, because the leadership that it belongs to is over")]
+    LeadershipLost,
 }
 
 /// The system's error; for a read, with a remedy.
@@ -293,7 +296,7 @@ pub enum ErrorKind {
     TooLarge,
     /// Too many requests are in progress. Nothing was changed.
     Busy,
-    /// The lease has ended, or never existed.
+    /// The lease or leadership has ended, or the lease never existed.
     LeaseEnded,
     /// The state is full; nothing was changed.
     Full,
@@ -385,7 +388,7 @@ impl Error {
             Error::NotFormed { .. } => ErrorKind::NotFormed,
             Error::TooLarge(_) => ErrorKind::TooLarge,
             Error::Busy => ErrorKind::Busy,
-            Error::NoSuchLease => ErrorKind::LeaseEnded,
+            Error::NoSuchLease | Error::LeadershipLost => ErrorKind::LeaseEnded,
             Error::Full(_) => ErrorKind::Full,
             Error::Compacted { .. } => ErrorKind::Compacted,
             Error::Refused(_) => ErrorKind::Refused,
@@ -412,6 +415,7 @@ impl Error {
         use ErrorKind::{Busy, LeaseEnded, NotFormed, NotYet, TimedOut, Unknown};
         match self {
             Error::Connect(reason) => !reason.is_permanent(),
+            Error::LeadershipLost => false,
             _ => matches!(
                 self.kind(),
                 TimedOut | Unknown | Busy | NotYet | NotFormed | LeaseEnded

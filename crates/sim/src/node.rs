@@ -918,6 +918,7 @@ fn client_input(input: Input) -> ClientInput {
             token,
             operation,
             timeout,
+            ..
         } => ClientInput::Request {
             token,
             operation,
@@ -925,6 +926,7 @@ fn client_input(input: Input) -> ClientInput {
         },
         Input::SetKeys(ring) => ClientInput::SetKeys(ring),
         Input::Watch { token, range, from } => ClientInput::Watch { token, range, from },
+        Input::Cancel(tokens) => ClientInput::Cancel(tokens),
         Input::Unwatch(token) => ClientInput::Unwatch(token),
         Input::Tick
         | Input::Task(_)

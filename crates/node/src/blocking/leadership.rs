@@ -1,13 +1,14 @@
 //! Leadership for work that cannot be cancelled, and therefore has to check it.
 
 use std::fmt;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use raft::LeadershipToken;
 
 use crate::blocking::driver::Driver;
+use crate::blocking::kv::Kv;
 use crate::error::Result;
 use crate::handle::leadership;
 use crate::handle::shared::lock;
@@ -28,6 +29,11 @@ impl Leadership<'_> {
     /// Returns the fencing token, which is higher than that of every earlier leader.
     pub fn token(&self) -> LeadershipToken {
         self.leadership.token()
+    }
+
+    /// Returns the cluster's keys. Writes are [refused once this leadership is over](crate::Leadership::kv).
+    pub fn kv(&self) -> Kv {
+        Kv(self.leadership.kv(), Arc::clone(&self.driver.runtime))
     }
 
     /// Returns whether this node is still the only leader. Once it is false, the work must return.
@@ -83,8 +89,8 @@ pub(super) fn lead<T>(
             driver,
         };
         let done = work(&leadership);
-        if leadership.is_held() {
-            worker.finish(is_failure(&done));
+        let has_failed = is_failure(&done);
+        if let Some(done) = worker.conclude(done, !leadership.is_held(), has_failed) {
             return Ok(done);
         }
     }

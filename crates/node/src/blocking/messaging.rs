@@ -9,6 +9,7 @@ use std::time::Duration;
 use crate::blocking::RaftNode;
 use crate::blocking::changes::received;
 use crate::blocking::driver::Runtime;
+use crate::blocking::kv::Kv;
 use crate::brokers::connection::Mqtt;
 use crate::error::{Error, Result};
 use crate::messaging::{self, Message, PublishOptions, Qos};
@@ -138,6 +139,11 @@ impl Output {
     /// Returns whether the consumer still has its connection and the lead. Check it between the steps of long work.
     pub fn is_active(&self) -> bool {
         self.0.is_active()
+    }
+
+    /// Returns the cluster's keys. Writes are [refused once this leadership is over](crate::Leadership::kv).
+    pub fn kv(&self) -> Kv {
+        Kv(self.0.kv(), Arc::clone(&self.1))
     }
 
     /// Returns the leader's fencing token.

@@ -23,11 +23,13 @@
 
 mod changes;
 mod driver;
+mod kv;
 mod leadership;
 mod messaging;
 mod node;
 
 pub use self::changes::{PresenceChanges, Watch};
+pub use self::kv::Kv;
 pub use self::leadership::Leadership;
 pub use self::messaging::{Messaging, Output, Subscription};
 pub use self::node::RaftNode;

@@ -43,7 +43,7 @@ impl RaftNode {
     /// Calls `work` on this thread whenever the node becomes leader, until it returns or the node is shut down.
     ///
     /// **Blocking code cannot be cancelled.** The work must check [`Leadership::is_held`] between its steps, and return
-    /// when that is false. Its result is then discarded, and it is called again when the node next leads. A step that
+    /// when that is false. An error is then only logged, and it is called again when the node next leads. A step that
     /// outlasts the lease can overlap with the next leader, so protect shared resources with [`Leadership::token`].
     ///
     /// Another node takes over if the work panics or returns an `Err`, as with the async
@@ -203,6 +203,6 @@ impl RaftNode {
     }
 }
 
-fn copy(bytes: impl AsRef<[u8]>) -> Bytes {
+pub(super) fn copy(bytes: impl AsRef<[u8]>) -> Bytes {
     Bytes::copy_from_slice(bytes.as_ref())
 }

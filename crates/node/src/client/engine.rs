@@ -176,20 +176,20 @@ impl Engine {
         Ok(())
     }
 
-    pub(super) fn set_keys(&mut self, ring: KeyRing) -> Vec<ClientEffect> {
-        self.own_node.set_keys(ring.clone());
-        self.step([ClientInput::SetKeys(ring)])
+    /// Sets the keys with which the client logs in to this machine's node.
+    pub(super) fn set_login_keys(&mut self, ring: KeyRing) {
+        self.own_node.set_keys(ring);
     }
 
     pub(super) fn expect_cluster(&mut self, id: ClusterId) {
         self.client.expect_cluster(id);
     }
 
-    /// Waits for something to happen, and sees it through. Safe to cancel.
+    /// Waits for something to happen, and returns the inputs for the next step. Safe to cancel.
     ///
     /// # Errors
     /// When a session was given up.
-    pub(super) async fn turn(&mut self) -> Result<Vec<ClientEffect>> {
+    pub(super) async fn next_inputs(&mut self) -> Result<Vec<ClientInput>> {
         let wake_at = self.client.next_deadline();
         let timer = clock::wait_until(wake_at);
         let input = tokio::select! {
@@ -206,7 +206,7 @@ impl Engine {
             inputs.push(self.input(link, event));
         }
         let limit = self.new_limit();
-        Ok(self.step(limit.into_iter().chain(inputs)))
+        Ok(limit.into_iter().chain(inputs).collect())
     }
 
     /// Steps the client, publishes what it says, and returns what else is to be done.

@@ -5,7 +5,9 @@
 //! node's last cluster, since in any other the number of a lease means another lease.
 
 use std::collections::BTreeMap;
+use std::future::poll_fn;
 use std::sync::atomic::Ordering;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use raft::Time;
@@ -19,6 +21,7 @@ use super::task::{Order, Task};
 use crate::clock;
 use crate::error::{Error, Result};
 use crate::local_socket::LocalSocket;
+use crate::state::callers::is_cancellable;
 use crate::state::command::{Ask, REPLACED};
 
 /// How long after a request's deadline the node's reply is waited for, which knows the better reason.
@@ -83,6 +86,10 @@ impl Relay {
                     Ok(message) => self.on_message(message),
                     Err(_) => break None,
                 },
+                id = poll_fn(|cx| poll_dropped(&mut self.pending, cx)) => {
+                    self.pending.remove(&id);
+                    self.socket.queue(&ToNode { id, call: None });
+                }
                 () = clock::wait_until(deadline.map(|at| at + REPLY_MARGIN)) => self.expire(),
                 Some(order) = orders.recv() => match order {
                     Order::SetKeys(ring, taken) => self.set_keys(ring, taken),
@@ -229,6 +236,21 @@ impl Relay {
         let asks = self.pending.into_values().filter_map(Pending::repeated);
         Ok(Task::after_relay(engine, asks, order))
     }
+}
+
+/// Polls for a request whose caller has gone, which the node must stop sending.
+fn poll_dropped(pending: &mut BTreeMap<u64, Pending>, cx: &mut Context<'_>) -> Poll<u64> {
+    for (id, call) in pending {
+        if let Caller::Kv(Ask::Request {
+            operation, answer, ..
+        }) = &mut call.caller
+            && is_cancellable(operation)
+            && answer.poll_closed(cx).is_ready()
+        {
+            return Poll::Ready(*id);
+        }
+    }
+    Poll::Pending
 }
 
 impl Pending {

@@ -2,15 +2,12 @@
 //!
 //! The task lets other callers run before it sends, so that their requests share a frame.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
-use replica::{
-    ClientEffect, ClientEvent, ClientInput, Done, KeyRing, Reading, RequestError, Token,
-};
+use replica::{ClientEffect, ClientEvent, ClientInput, KeyRing, Reading, Token};
 use tokio::sync::{mpsc, oneshot};
 
 use super::engine::Engine;
+use crate::state::callers::Callers;
 use crate::state::command::Ask;
 use crate::state::watchers::Watchers;
 
@@ -38,7 +35,7 @@ pub(super) enum Order {
 pub(super) struct Task {
     engine: Engine,
     last_token: u64,
-    answers: BTreeMap<Token, oneshot::Sender<std::result::Result<Done, RequestError>>>,
+    callers: Callers,
     watchers: Watchers,
     listeners: Vec<mpsc::UnboundedSender<ClientEvent>>,
 }
@@ -48,7 +45,7 @@ impl Task {
         Task {
             engine,
             last_token: 0,
-            answers: BTreeMap::new(),
+            callers: Callers::default(),
             watchers: Watchers::default(),
             listeners: Vec::new(),
         }
@@ -62,7 +59,7 @@ impl Task {
     ) -> Task {
         let mut task = Task::new(engine);
         let inputs: Vec<ClientInput> = asks.flat_map(|ask| task.take(ask)).collect();
-        let mut effects = task.engine.step(inputs);
+        let mut effects = task.step(inputs);
         effects.extend(order.and_then(|order| task.obey(order)).unwrap_or_default());
         task.carry_out(effects);
         task
@@ -85,7 +82,7 @@ impl Task {
                         self.watchers.next_step();
                         let inputs = asks.drain(..).flat_map(|ask| self.take(ask));
                         let inputs: Vec<ClientInput> = inputs.collect();
-                        self.engine.step(inputs)
+                        self.step(inputs)
                     }
                 },
                 // A handle of the state may outlive all handles of the client.
@@ -93,17 +90,22 @@ impl Task {
                     Some(effects) => effects,
                     None => break,
                 },
-                effects = self.engine.turn() => match effects {
-                    Ok(effects) => effects,
+                inputs = self.engine.next_inputs() => match inputs {
+                    Ok(inputs) => self.step(inputs),
                     Err(_) => break,
                 },
             };
             self.carry_out(effects);
         }
-        self.answers.clear();
+        self.callers = Callers::default();
         self.watchers = Watchers::default();
         self.listeners.clear();
         self.engine.close().await;
+    }
+
+    fn step(&mut self, inputs: Vec<ClientInput>) -> Vec<ClientEffect> {
+        let cancel = self.callers.gone().map(ClientInput::Cancel);
+        self.engine.step(cancel.into_iter().chain(inputs))
     }
 
     /// `None`: the client ends.
@@ -114,9 +116,10 @@ impl Task {
                 self.listeners.push(listener);
                 Some(Vec::new())
             }
-            Order::Say(inputs) => Some(self.engine.step(inputs)),
+            Order::Say(inputs) => Some(self.step(inputs)),
             Order::SetKeys(keys, taken) => {
-                let effects = self.engine.set_keys(keys);
+                self.engine.set_login_keys(keys.clone());
+                let effects = self.step(vec![ClientInput::SetKeys(keys)]);
                 let _ = taken.send(());
                 Some(effects)
             }
@@ -138,7 +141,7 @@ impl Task {
                 answer,
                 ..
             } => {
-                self.answers.insert(token, answer);
+                self.callers.add(token, &operation, None, answer);
                 vec![ClientInput::Request {
                     token,
                     operation,
@@ -161,14 +164,11 @@ impl Task {
     fn carry_out(&mut self, effects: Vec<ClientEffect>) {
         for effect in effects {
             match effect {
-                // A caller that went away does not want to know.
                 ClientEffect::Done { token, result } => {
                     if result.is_ok() {
                         self.engine.is_formed();
                     }
-                    if let Some(answer) = self.answers.remove(&token) {
-                        let _ = answer.send(result);
-                    }
+                    self.callers.answer(token, result, || None);
                 }
                 ClientEffect::Watched { token, watched } => self.watchers.answer(token, watched),
                 ClientEffect::Event(event) => {

@@ -52,6 +52,9 @@ impl RaftNode {
     /// you start the work again and a back-off has passed. The back-off is 10 s, doubles with each further failure up to
     /// 5 min, and outlasts a restart of the process. It only lets other nodes go first, so sleep between attempts.
     ///
+    /// An `Err` after the lead is lost, or a hand-over or shutdown has begun, is not a failure: the node logs a warning and
+    /// stands by. The warning cannot show the error, since `E` need not implement `Display`.
+    ///
     /// Another node also takes over if the work blocks its thread for longer than the
     /// [`stall_timeout`](crate::NodeBuilder::stall_timeout). The back-off then starts when the blocked call returns.
     /// The node itself is a task on your runtime, so blocking all of its threads loses the lead, by default within a
@@ -72,10 +75,13 @@ impl RaftNode {
         async move {
             let worker = Worker::giving_way(&node).await;
             while let Some(leadership) = unless_closed(node.leadership().await)? {
-                if let Some(done) = worker
-                    .attempt(&leadership, || work(&leadership), |done| done.is_err())
-                    .await
-                {
+                let Some(done) = worker.run(&leadership, || work(&leadership)).await else {
+                    continue;
+                };
+                let has_failed = done.is_err();
+                let was_interrupted =
+                    leadership.was_told_to_stop() || has_failed && leadership.is_ending();
+                if let Some(done) = worker.conclude(done, was_interrupted, has_failed) {
                     return done;
                 }
             }
@@ -142,9 +148,8 @@ impl RaftNode {
     ///
     /// ```no_run
     /// # async fn example(node: raft_over_mqtt::RaftNode) {
-    /// let kv = node.kv();
     /// let task = node.spawn_lead(async move |leadership| {
-    ///     kv.put("token", leadership.token().to_string()).await
+    ///     leadership.kv().put("token", leadership.token().to_string()).await
     /// });
     /// # }
     /// ```

@@ -10,16 +10,18 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use raft::{LeadershipToken, Lease, LeaseEpoch};
+use raft::{LeadershipToken, Lease};
 use tokio::sync::watch;
 
 use crate::clock;
 use crate::error::{Error, Result};
 use crate::handle::node::RaftNode;
 use crate::handle::shared::{Holder, Leases, Shared};
+use crate::state::fence::WriteFence;
+use crate::state::kv::Kv;
 
 /// How long a shutdown waits for work to finish.
-pub(crate) const FINISH_TIMEOUT: Duration = Duration::from_secs(10);
+pub const FINISH_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The right to act as the only leader, with its fencing token.
 ///
@@ -40,7 +42,8 @@ pub(crate) const FINISH_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub struct Leadership {
     shared: Arc<Shared>,
-    epoch: LeaseEpoch,
+    fence: WriteFence,
+    kv: Box<Kv>,
     /// Set once the work looks out for a request to stop. The leadership then lasts through a hand-over.
     finisher: OnceLock<watch::Receiver<()>>,
     was_told_to_stop: AtomicBool,
@@ -54,7 +57,26 @@ impl Leadership {
     /// Pass it to each resource that you change. A resource that rejects tokens lower than the highest it has seen is
     /// safe even from a leader that was paused and has not noticed that it was replaced.
     pub fn token(&self) -> LeadershipToken {
-        self.epoch.token()
+        self.fence.epoch.token()
+    }
+
+    /// Returns the cluster's keys, for writes that must never follow those of the next leader.
+    ///
+    /// Writes fail with [`Error::LeadershipLost`] once the lease has ended or this value is dropped. They still succeed
+    /// while a hand-over waits for the work. A write that is in progress at the end fails with [`Error::Unknown`]: it is
+    /// applied before the next leader starts, or never.
+    ///
+    /// ```no_run
+    /// # async fn example(node: raft_over_mqtt::RaftNode) -> raft_over_mqtt::Result<()> {
+    /// node.try_lead(async |leadership| {
+    ///     leadership.kv().put_str("poller", node.name()).await?;
+    ///     Ok(())
+    /// })
+    /// .await
+    /// # }
+    /// ```
+    pub fn kv(&self) -> Kv {
+        Kv::clone(&self.kv)
     }
 
     /// Returns whether this node is still the only leader.
@@ -93,13 +115,19 @@ impl Leadership {
     pub fn is_stop_requested(&self) -> bool {
         self.finisher
             .get_or_init(|| self.shared.finishers.subscribe());
-        let is_requested = self
-            .shared
-            .current_lease()
-            .is_none_or(|lease| lease.epoch != self.epoch);
+        let is_requested = self.is_ending();
         self.was_told_to_stop
             .fetch_or(is_requested, Ordering::Relaxed);
         is_requested
+    }
+
+    /// Whether the lead is lost, or a hand-over or shutdown has begun.
+    pub(crate) fn is_ending(&self) -> bool {
+        !self.shared.current_lease().is_some_and(|it| self.owns(it))
+    }
+
+    fn owns(&self, lease: Lease) -> bool {
+        lease.epoch == self.fence.epoch && !self.fence.is_closed()
     }
 
     pub(crate) fn was_told_to_stop(&self) -> bool {
@@ -120,8 +148,13 @@ impl Leadership {
     fn own_lease(&self, leases: Leases) -> Option<Lease> {
         let finishing = leases.finishing.filter(|_| self.finisher.get().is_some());
         let lease = leases.leading.or(finishing)?;
-        (lease.epoch == self.epoch && (lease.from..lease.until).contains(&clock::now()))
-            .then_some(lease)
+        (self.owns(lease) && (lease.from..lease.until).contains(&clock::now())).then_some(lease)
+    }
+}
+
+impl Drop for Leadership {
+    fn drop(&mut self) {
+        self.fence.close();
     }
 }
 
@@ -152,9 +185,11 @@ impl RaftNode {
             // Hold before checking, so that a hand-over that begins in between sees the holder.
             let holder = self.shared().hold();
             if let Some(lease) = self.shared().current_lease().filter(|_| may_start) {
+                let fence = WriteFence::new(lease.epoch);
                 return Ok(Leadership {
                     shared: Arc::clone(self.shared()),
-                    epoch: lease.epoch,
+                    kv: Box::new(self.kv().fenced_by(fence.clone())),
+                    fence,
                     finisher: OnceLock::new(),
                     was_told_to_stop: AtomicBool::new(false),
                     _holder: holder,

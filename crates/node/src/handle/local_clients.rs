@@ -135,6 +135,7 @@ async fn reply_to(call: Call, node: &RaftNode) -> Option<Reply> {
                 timeout,
                 cluster,
                 slot,
+                fence: None,
                 answer,
             };
             node.kv().forward(ask).await.ok()?;

@@ -6,6 +6,7 @@
 
 pub(crate) mod builder;
 mod elect;
+pub(crate) mod ending;
 pub(crate) mod lead;
 pub(crate) mod leadership;
 #[cfg(unix)]

@@ -9,6 +9,7 @@ use raft::Time;
 use replica::WorkEnd;
 
 use crate::clock;
+use crate::handle::ending::Ending;
 use crate::handle::leadership::Leadership;
 use crate::handle::node::RaftNode;
 use crate::handle::shared::lock;
@@ -59,12 +60,44 @@ impl Worker {
     }
 
     /// Runs one attempt at the work, and returns its result. Returns `None` if the work has to run again, because the
-    /// lead was lost or the work stopped on request.
+    /// lead was lost or the work stopped on request. An error during a hand-over counts as a failure.
     pub(crate) async fn attempt<F: Future>(
         &self,
         leadership: &Leadership,
         start: impl FnOnce() -> F,
         is_failure: impl FnOnce(&F::Output) -> bool,
+    ) -> Option<F::Output> {
+        let done = self.run(leadership, start).await?;
+        let has_failed = is_failure(&done);
+        let was_interrupted = !has_failed && leadership.was_told_to_stop();
+        self.conclude(done, was_interrupted, has_failed)
+    }
+
+    /// Logs and records how one run has ended. Returns `None` if the work has to run again.
+    pub(crate) fn conclude<T>(
+        &self,
+        done: T,
+        was_interrupted: bool,
+        has_failed: bool,
+    ) -> Option<T> {
+        // The work's error type need not implement `Display` or `Debug`.
+        let error = has_failed.then_some("it returned an error");
+        let (ending, warning) = Ending::judge(was_interrupted, error);
+        if let Some(warning) = warning {
+            self.node.logger().warn(&warning);
+        }
+        if ending == Ending::Repeat {
+            return None;
+        }
+        self.finish(ending == Ending::Fail);
+        Some(done)
+    }
+
+    /// Runs the work until it returns or the leadership is lost.
+    pub(crate) async fn run<F: Future>(
+        &self,
+        leadership: &Leadership,
+        start: impl FnOnce() -> F,
     ) -> Option<F::Output> {
         // The closure is supervised too, since it may block or panic.
         let mut work = pin!(async { start().await });
@@ -72,17 +105,11 @@ impl Worker {
             let _polling = Polling::begin(&self.node);
             work.as_mut().poll(context)
         });
-        let done = tokio::select! {
+        tokio::select! {
             biased;
-            () = leadership.lost() => return None,
-            done = watched => done,
-        };
-        let has_failed = is_failure(&done);
-        if leadership.was_told_to_stop() && !has_failed {
-            return None;
+            () = leadership.lost() => None,
+            done = watched => Some(done),
         }
-        self.finish(has_failed);
-        Some(done)
     }
 }
 

@@ -83,6 +83,12 @@ impl RaftNode {
                 while let Some((message, out)) = inbox.next(&leadership).await? {
                     let mut handled = Handled(&consumer, Some(message.clone()));
                     match handler(message, out.clone()).await {
+                        Err(error) if !out.is_active() => {
+                            consumer.warn(&format!(
+                                "the handler failed after it was interrupted: {error}"
+                            ));
+                            continue;
+                        }
                         _ if !out.is_active() => continue,
                         Ok(()) => inbox.acknowledge(),
                         Err(error) => {

@@ -10,6 +10,7 @@ use tokio::sync::Mutex;
 use super::message::{MessagingError, PublishOptions, call_error, check_characters};
 use crate::error::Result;
 use crate::handle::leadership::Leadership;
+use crate::state::kv::Kv;
 
 /// Publishes for the handler of [`RaftNode::consume`](crate::RaftNode::consume).
 ///
@@ -24,6 +25,7 @@ struct Inner {
     /// Weak, so that an `Output` which the program keeps does not delay a hand-over.
     leadership: Weak<Leadership>,
     token: raft::LeadershipToken,
+    kv: Kv,
     /// Stays set even if the lease is renewed, because a handler may have ignored the error of a publish.
     is_interrupted: AtomicBool,
     /// Keeps concurrent publishes in order while they wait for room.
@@ -39,6 +41,7 @@ impl Output {
     /// # Errors
     /// Fails if the topic is invalid or the message is too large, and with [`MessagingError::Interrupted`] once the
     /// connection or the lead is lost. Do not retry: return the error, and the handler gets the message again.
+    /// If you publish in a spawned task, await that task in the handler, since the acknowledgement does not wait for it.
     pub async fn publish(&self, topic: impl AsRef<str>, payload: impl AsRef<[u8]>) -> Result<()> {
         self.publish_with(topic, payload, PublishOptions::default())
             .await
@@ -72,11 +75,17 @@ impl Output {
         self.0.token
     }
 
+    /// Returns the cluster's keys. Writes are [refused once this leadership is over](Leadership::kv).
+    pub fn kv(&self) -> Kv {
+        self.0.kv.clone()
+    }
+
     pub(super) fn new(publisher: Publisher, leadership: &Arc<Leadership>) -> Output {
         Output(Arc::new(Inner {
             publisher,
             leadership: Arc::downgrade(leadership),
             token: leadership.token(),
+            kv: leadership.kv(),
             is_interrupted: AtomicBool::new(false),
             turn: Mutex::new(()),
         }))

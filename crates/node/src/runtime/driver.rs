@@ -17,9 +17,9 @@ use std::time::SystemTime;
 use futures_util::FutureExt;
 use raft::Time;
 use replica::{
-    Availability, Backlog, Bequest, Done, Effect, Environment, Event, FrameError, Input, KeyRing,
-    LeaderTask, Link, Name, PairEvent, Publish, Refused, Replica, RequestError, SessionPlan,
-    StopReason, Token, Trouble,
+    Availability, Backlog, Bequest, Effect, Environment, Event, FrameError, Input, KeyRing,
+    LeaderTask, Link, Name, PairEvent, Publish, Refused, Replica, SessionPlan, StopReason, Token,
+    Trouble,
 };
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::{JoinHandle, spawn_blocking};
@@ -40,6 +40,7 @@ use crate::runtime::side_files::SideFile;
 use crate::runtime::status_publisher::{StatusPublisher, View};
 use crate::runtime::system_state;
 use crate::runtime::writer::{Writer, Written};
+use crate::state::callers::Callers;
 use crate::state::command::{Ask, Command, TaskEnds};
 use crate::state::watchers::Watchers;
 
@@ -106,7 +107,7 @@ impl SharedPlan {
 pub(crate) struct DriverState {
     inputs: Vec<Input>,
     from_clients: FromClients,
-    answers: BTreeMap<Token, oneshot::Sender<std::result::Result<Done, RequestError>>>,
+    callers: Callers,
     /// Callers that wait for the end of the next step.
     woken_by: Vec<oneshot::Sender<()>>,
     /// Callers that wait for the end of a poll of all nodes.
@@ -195,6 +196,8 @@ impl Driver {
             // First, so that the handshakes of this step have the new addresses.
             inputs.splice(..0, direct.changes(self.sessions.links.round_trip()));
         }
+        let cancel = self.state.callers.gone().map(Input::Cancel);
+        let inputs = cancel.into_iter().chain(inputs);
         let effects = self.replica.step(inputs, self.environment(now));
         if let Some(direct) = &mut self.direct {
             direct.learn(&mut self.replica);
@@ -549,13 +552,18 @@ impl Driver {
             Some(Ask::Request {
                 operation,
                 timeout,
+                fence,
                 answer,
                 ..
             }) => {
-                self.state.answers.insert(token, answer);
-                self.state
-                    .inputs
-                    .push(Input::request(token, operation, timeout));
+                let epoch = fence.as_ref().map(|it| it.epoch);
+                self.state.callers.add(token, &operation, fence, answer);
+                self.state.inputs.push(Input::Request {
+                    token,
+                    operation,
+                    timeout,
+                    fence: epoch,
+                });
             }
             None => {}
         }
@@ -639,10 +647,9 @@ impl Driver {
                 }
                 Effect::CancelFence => self.fence.iter().for_each(Fence::cancel),
                 Effect::Done { token, result } => {
-                    if let Some(answer) = self.state.answers.remove(&token) {
-                        // A caller that went away does not want to know.
-                        let _ = answer.send(result);
-                    }
+                    self.state
+                        .callers
+                        .answer(token, result, || self.replica.held_epoch());
                 }
                 Effect::TaskDone { token, end } => {
                     if let Some((token, ends)) = self.state.tasks.remove(&token) {

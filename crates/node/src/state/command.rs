@@ -12,6 +12,8 @@ use replica::{
 use tokio::sync::{mpsc, oneshot};
 
 use crate::metrics::Metrics;
+use crate::state::callers::is_cancellable;
+use crate::state::fence::WriteFence;
 
 /// A request of a [`Kv`](crate::Kv) to a node or a client.
 #[derive(Debug)]
@@ -23,6 +25,8 @@ pub(crate) enum Ask {
         cluster: Option<u64>,
         /// For a session's keep-alive.
         slot: Option<RenewalSlot>,
+        /// For a write on behalf of a leadership. Only a node gets these.
+        fence: Option<WriteFence>,
         answer: oneshot::Sender<std::result::Result<Done, RequestError>>,
     },
     Watch {
@@ -35,8 +39,16 @@ pub(crate) enum Ask {
 
 impl Ask {
     /// Passes the request on, unless its handle belongs to a cluster or history that the node or client has left. Revisions
-    /// and leases mean something else in the present one.
+    /// and leases mean something else in the present one. A request whose caller has gone is dropped.
     pub(crate) fn admit(self, clusters_left: &AtomicU64) -> Option<Ask> {
+        if let Ask::Request {
+            operation, answer, ..
+        } = &self
+            && answer.is_closed()
+            && is_cancellable(operation)
+        {
+            return None;
+        }
         let (Ask::Request { cluster, .. } | Ask::Watch { cluster, .. }) = &self;
         if cluster.is_none_or(|cluster| cluster == clusters_left.load(Ordering::Relaxed)) {
             return Some(self);

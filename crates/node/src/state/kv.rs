@@ -17,7 +17,7 @@ use replica::local::RenewalSlot;
 use replica::{
     Action, ActionResult, Condition, Cursor, Done, Failover, KeyEvent, KeyRange, KeyValue,
     LeaderTask, LeaseGrant, LeaseId, LeaseStatus, Operation, RangeReading, RangeRequest, Reading,
-    Transacted, Transaction, Value, Watched, Write, Written,
+    RequestError, Transacted, Transaction, Value, Watched, Write, Written,
 };
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 
@@ -26,6 +26,7 @@ use crate::error::{Error, Result};
 use crate::log::Log;
 use crate::state::command::{Ask, Command, TaskEnds};
 use crate::state::commit_time::CommitTime;
+use crate::state::fence::WriteFence;
 use crate::state::renewals::Renewals;
 use crate::timeout::Timeout;
 
@@ -39,6 +40,9 @@ const TTL_COMMITS: u32 = 7;
 /// A handle to the replicated key-value store.
 ///
 /// Cloning is cheap. A handle that comes from a node keeps that node running.
+///
+/// A write whose future is dropped is not sent again, but a copy that is on its way may still be applied. The leader's work
+/// should therefore write through [`Leadership::kv`](crate::Leadership::kv).
 ///
 /// Each write or transaction that changes something gets a new *revision*, which is the same on every node. Keys that
 /// begin with `_/` are reserved for the cluster, and a range includes them only if it also begins with `_/`.
@@ -79,6 +83,8 @@ pub struct Kv {
     cluster: Option<u64>,
     /// How many more ranges its client may watch for locks that wait in long queues.
     spare_ranges: Option<Arc<Semaphore>>,
+    /// The leadership on whose behalf it writes.
+    write_fence: Option<WriteFence>,
 }
 
 /// An answer that is due earlier than a request may take, and whether there was one.
@@ -180,7 +186,23 @@ impl Kv {
             clusters_left: None,
             cluster: None,
             spare_ranges: None,
+            write_fence: None,
         }
+    }
+
+    /// Ties a node's handle to a leadership. Like that, it does not keep the node running.
+    pub(crate) fn fenced_by(mut self, fence: WriteFence) -> Kv {
+        if let Asks::Node(node) = &self.asks {
+            self.asks = Asks::OwnNode(node.downgrade());
+        }
+        self.write_fence = Some(fence);
+        self.in_this_cluster()
+    }
+
+    fn has_lost_leadership(&self) -> bool {
+        self.write_fence
+            .as_ref()
+            .is_some_and(|it| it.is_closed() || self.is_outdated())
     }
 
     pub(crate) fn with_renewals(self, renewals: &Renewals) -> Kv {
@@ -333,7 +355,7 @@ impl Kv {
     /// # Errors
     /// [`Error::Unknown`] if no answer came in time, in which case the write may have been applied or may still be.
     /// After [`Error::TimedOut`], [`Error::TooLarge`], [`Error::Busy`], [`Error::Full`], [`Error::NoSuchLease`],
-    /// [`Error::Refused`] and [`Error::NotYet`], nothing has changed.
+    /// [`Error::LeadershipLost`], [`Error::Refused`] and [`Error::NotYet`], nothing has changed.
     pub async fn propose(&self, write: Write) -> Result<Written> {
         match self.request(Operation::Write(write)).await? {
             Done::Written(written) => Ok(written),
@@ -637,11 +659,15 @@ impl Kv {
     async fn request_once(&self, operation: Operation, timeout: Duration) -> Result<Done> {
         let (answer, answered) = oneshot::channel();
         let is_write = matches!(operation, Operation::Write(_));
+        if is_write && self.has_lost_leadership() {
+            return Err(Error::LeadershipLost);
+        }
         let ask = Ask::Request {
             operation,
             timeout,
             cluster: self.cluster,
             slot: self.slot,
+            fence: self.write_fence.clone().filter(|_| is_write),
             answer,
         };
         self.asks.send(ask).await?;
@@ -652,7 +678,12 @@ impl Kv {
         if let (Ok(_), Some(first)) = (&result, &self.first_answer) {
             first.came.store(true, Ordering::Relaxed);
         }
-        result.map_err(|error| Error::of_request(error, self.timeout()))
+        result.map_err(|error| match error {
+            RequestError::NoSuchLease if is_write && self.has_lost_leadership() => {
+                Error::LeadershipLost
+            }
+            error => Error::of_request(error, self.timeout()),
+        })
     }
 }
 

@@ -4,9 +4,11 @@
 //! store itself is in the `replica` crate.
 
 pub(crate) mod agreed;
+pub(crate) mod callers;
 pub(crate) mod command;
 pub(crate) mod commit_time;
 mod expiring;
+pub(crate) mod fence;
 pub(crate) mod import;
 pub(crate) mod kv;
 pub(crate) mod members;

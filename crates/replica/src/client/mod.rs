@@ -90,6 +90,8 @@ pub enum ClientInput {
     },
     /// It no longer wants to.
     Unwatch(Token),
+    /// The callers of these requests have gone. The requests end as if they had timed out.
+    Cancel(std::collections::BTreeSet<Token>),
     /// Ask every node how it is.
     AskStatus,
     /// Ask one node, or every node, what its own copy says of a key.
@@ -392,6 +394,7 @@ impl Client {
                     self.effects.push(ClientEffect::Watched { token, watched });
                 }
             }
+            ClientInput::Cancel(tokens) => self.requests.cancel(&tokens, self.now),
             ClientInput::Unwatch(token) => self.watches.forget(token),
             ClientInput::AskStatus => {
                 self.asks_status = true;

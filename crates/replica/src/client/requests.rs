@@ -5,7 +5,7 @@
 //! done, it is *withdrawn*: what is sent from then on under its number changes nothing. The cluster carries
 //! out one command for each number, so the answer tells which it was.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use protocol::name::Name;
 use protocol::state::sessions::{MAX_ANSWERS, MAX_SESSION_BYTES, largest_answer};
 use protocol::state::{LeaseId, RESERVED};
 use protocol::wire::{Answer, Gatherings, Operation, Reply, Request, RequestError, Write};
-use raft::{ClientId, Index, NodeKey, RequestNumber, Time};
+use raft::{ClientId, Index, LeaseEpoch, NodeKey, RequestNumber, Time};
 
 /// How long the first answer may take before the request is sent again.
 const FIRST_RETRY: Duration = Duration::from_millis(250);
@@ -113,6 +113,8 @@ struct Pending {
     /// Under which id it was sent; a retry must bear the same.
     client: ClientId,
     operation: Operation,
+    /// If set, the request is only sent while this node holds the lease of that epoch.
+    fence: Option<LeaseEpoch>,
     deadline: Time,
     send_at: Time,
     submitted_at: Time,
@@ -190,6 +192,18 @@ impl Requests {
         timeout: Duration,
         now: Time,
     ) -> Result<(), RequestError> {
+        self.submit_fenced(token, operation, None, timeout, now)
+    }
+
+    /// Like [`Requests::submit`], for a request that [`Requests::end_fenced`] ends with its leadership.
+    pub(crate) fn submit_fenced(
+        &mut self,
+        token: Token,
+        operation: Operation,
+        fence: Option<LeaseEpoch>,
+        timeout: Duration,
+        now: Time,
+    ) -> Result<(), RequestError> {
         if !operation.fits() {
             return Err(RequestError::TooLarge);
         }
@@ -207,6 +221,7 @@ impl Requests {
             token,
             client: self.client,
             operation,
+            fence,
             deadline: now + timeout,
             send_at: now,
             submitted_at: now,
@@ -479,6 +494,32 @@ impl Requests {
         }
         let pending = self.pending.remove(&reply.number)?;
         Some((pending.token, Err(RequestError::Unknown)))
+    }
+
+    /// Lets these requests expire now, so that they are not sent again.
+    pub(crate) fn cancel(&mut self, tokens: &BTreeSet<Token>, now: Time) {
+        for pending in self.pending.values_mut() {
+            if tokens.contains(&pending.token) {
+                pending.deadline = now;
+            }
+        }
+    }
+
+    pub(crate) fn has_fenced(&self) -> bool {
+        self.pending.values().any(|it| it.fence.is_some())
+    }
+
+    /// Ends the fenced requests of all epochs but `held`.
+    ///
+    /// One that is already in the log may still commit, but only ahead of all entries of the next leader.
+    pub(crate) fn end_fenced(&mut self, held: Option<LeaseEpoch>) -> Vec<(Token, RequestError)> {
+        self.pending
+            .extract_if(.., |_, it| it.fence.is_some() && it.fence != held)
+            .map(|(_, pending)| match pending.is_in_doubt() {
+                true => (pending.token, RequestError::Unknown),
+                false => (pending.token, RequestError::NoSuchLease),
+            })
+            .collect()
     }
 
     /// Gives up what is past its deadline.

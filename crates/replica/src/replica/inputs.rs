@@ -65,8 +65,11 @@ impl Replica {
                 token,
                 operation,
                 timeout,
+                fence,
             } => {
-                let submitted = self.requests.submit(token, operation, timeout, self.now);
+                let submitted = self
+                    .requests
+                    .submit_fenced(token, operation, fence, timeout, self.now);
                 if let Err(error) = submitted {
                     self.effects.push(Effect::Done {
                         token,
@@ -74,6 +77,7 @@ impl Replica {
                     });
                 }
             }
+            Input::Cancel(tokens) => self.requests.cancel(&tokens, self.now),
             Input::Task(task) => self.begin_task(task),
             Input::Watch { token, range, from } => self.watch_server().watch(token, range, from),
             Input::Unwatch(token) => self.watch_server().unwatch(token),

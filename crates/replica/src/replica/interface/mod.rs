@@ -8,6 +8,7 @@ pub(super) mod event;
 pub(super) mod task;
 pub(super) mod write_id;
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -18,7 +19,7 @@ use protocol::name::{Metric, Name};
 use protocol::state::{Cursor, KeyRange, Watched};
 use protocol::tags::Tags;
 use protocol::wire::{Answer, Operation, RequestError};
-use raft::{Persist, PersistSeq, Time};
+use raft::{LeaseEpoch, Persist, PersistSeq, Time};
 
 use crate::client::requests::Token;
 use crate::replica::{Availability, Event, LeaderTask, TaskEnd};
@@ -102,7 +103,12 @@ pub enum Input {
         operation: Operation,
         /// How long the caller waits.
         timeout: Duration,
+        /// If set, only this node serves the request, and only while it holds the lease of that epoch. After that the
+        /// result is [`RequestError::NoSuchLease`], or [`RequestError::Unknown`] for a write that is in the log.
+        fence: Option<LeaseEpoch>,
     },
+    /// The callers of these requests have gone. The requests end as if they had timed out.
+    Cancel(BTreeSet<Token>),
     /// A caller wants something of this node as the leader, and of no other.
     Task(LeaderTask),
     /// A caller wants to know of changes of the state.
@@ -161,6 +167,7 @@ impl Input {
             token,
             operation,
             timeout,
+            fence: None,
         }
     }
 

@@ -22,7 +22,7 @@ use protocol::name::Name;
 use protocol::wire::{
     Answer, Body, GatherHint, MAX_VALUE, Operation, Reply, Request, Write, command,
 };
-use raft::{ClientId, ReadId, Refusal, RequestNumber, Role};
+use raft::{ClientId, LeaseEpoch, ReadId, Refusal, RequestNumber, Role};
 
 use crate::client::requests::older_leader;
 use crate::replica::{Effect, Replica};
@@ -339,8 +339,21 @@ impl Replica {
         self.on_reply(Reply::new(client, number, answer));
     }
 
+    /// The epoch whose fenced requests this node serves, as of its last step.
+    pub fn held_epoch(&self) -> Option<LeaseEpoch> {
+        let lease = self.lease().or_else(|| self.finishing_lease())?;
+        (lease.from..lease.until)
+            .contains(&self.now)
+            .then_some(lease.epoch)
+    }
+
     pub(super) fn send_requests(&mut self) {
-        for (token, error) in self.requests.expire(self.now) {
+        let mut ended = self.requests.expire(self.now);
+        // Only a leader holds a lease, so no fenced request is ever forwarded.
+        if self.requests.has_fenced() {
+            ended.extend(self.requests.end_fenced(self.held_epoch()));
+        }
+        for (token, error) in ended {
             self.effects.push(Effect::Done {
                 token,
                 result: Err(error),
