@@ -8,6 +8,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use raft_over_mqtt::coordination::Held;
+use raft_over_mqtt::kv::Kv;
 use raft_over_mqtt::service::Candidate;
 use raft_over_mqtt::{Error, Leadership};
 use tokio::sync::{oneshot, watch};
@@ -35,11 +36,19 @@ pub(crate) struct Claim {
 /// The leadership or place that the task holds. It knows by the clock whether it is lost, also before a timer of the task runs.
 trait Holding: Send + Sync {
     fn is_held(&self) -> bool;
+
+    fn kv(&self) -> Option<Kv> {
+        None
+    }
 }
 
 impl Holding for Leadership {
     fn is_held(&self) -> bool {
         Leadership::is_held(self)
+    }
+
+    fn kv(&self) -> Option<Kv> {
+        Some(Leadership::kv(self))
     }
 }
 
@@ -143,6 +152,11 @@ impl Claim {
 
     pub(crate) fn token(&self) -> u64 {
         self.token
+    }
+
+    /// The keys of a leadership that has not been released.
+    pub(crate) fn kv(&self) -> Option<Kv> {
+        self.holding.upgrade()?.kv()
     }
 
     /// Whether it is certainly held at this moment.

@@ -75,10 +75,11 @@ impl Engine {
             return number;
         }
         let is_ending = matches!(request.operation, Operation::Stop | Operation::Release);
-        let is_ordered = matches!(
-            request.operation,
-            Operation::Publish { .. } | Operation::Handled { .. }
-        );
+        let is_ordered = request.fence.is_some()
+            || matches!(
+                request.operation,
+                Operation::Publish { .. } | Operation::Handled { .. }
+            );
         let mut work = Box::pin(async move {
             let on = request.on;
             let node = inner.handles.node(on).ok();

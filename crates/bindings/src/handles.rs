@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 
 use raft_over_mqtt::__private::JsonApi;
-use raft_over_mqtt::kv::Watch;
+use raft_over_mqtt::kv::{Kv, Watch};
 use raft_over_mqtt::messaging::Subscription;
 use raft_over_mqtt::{Cluster, Error};
 
@@ -15,6 +15,7 @@ use crate::failure::Failure;
 use crate::lock;
 use crate::messaging::Consumer;
 use crate::node::Node;
+use crate::request::Fence;
 use crate::session::Session;
 use crate::silence::Silence;
 use crate::stall::Stall;
@@ -134,6 +135,20 @@ impl Handles {
             Some(Handle::Watch(_, owner)) => self.node(owner),
             _ => Err(Failure::closed("the node")),
         }
+    }
+
+    /// The keys of a leadership or of a running handler.
+    pub(crate) fn fenced(&self, fence: Fence) -> Result<Kv, Failure> {
+        let kv = match (self.get(fence.on), fence.delivery) {
+            (Some(Handle::Claim(claim)), _) => lock(&claim).as_ref().and_then(Claim::kv),
+            (Some(Handle::Consumer(it)), Some(delivery)) => {
+                it.output(delivery).ok().map(|out| out.kv())
+            }
+            _ => None,
+        };
+        let why =
+            "the write was refused, because the leadership or handler that it belongs to has ended";
+        kv.ok_or_else(|| Failure::new("LEASE_ENDED", why))
     }
 
     pub(crate) fn entrant(&self, number: u64) -> Result<Entrant, Failure> {

@@ -38,6 +38,8 @@ mod stall;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use raft_over_mqtt::__private::Ending;
+
 pub use answer::{Answer, Change, Entry, Event, MemberInfo, NodeInfo, Outcome, Reply, StatusInfo};
 pub use data::{Millis, Range, Sum};
 pub use engine::Engine;
@@ -45,7 +47,7 @@ pub use failure::{Failure, Spelling};
 pub use messaging::MessageInfo;
 pub use node::NodeState;
 pub use options::{HandOverOptions, OneOrMany, Options, SwitchOr};
-pub use raft_over_mqtt::__private::{Language, dir_named};
+pub use raft_over_mqtt::__private::{FINISH_TIMEOUT, Language, dir_named};
 pub use request::Request;
 pub use session::SessionEvent;
 
@@ -55,6 +57,19 @@ pub use session::SessionEvent;
 /// When the system gives no random bytes.
 pub fn generate_key() -> std::result::Result<String, Failure> {
     Ok(raft_over_mqtt::generate_cluster_key()?.to_text())
+}
+
+/// Judges one run of a program's work. Returns `repeat`, `return` or `fail`, and the warning to log.
+///
+/// The package logs it, because the node may have stopped, or the process may be about to exit.
+pub fn judge_work(was_interrupted: bool, error: Option<&str>) -> (&'static str, Option<String>) {
+    let (ending, warning) = Ending::judge(was_interrupted, error);
+    let ending = match ending {
+        Ending::Repeat => "repeat",
+        Ending::Return => "return",
+        Ending::Fail => "fail",
+    };
+    (ending, warning)
 }
 
 /// The content of a mutex, also after a thread has panicked with it.

@@ -3,10 +3,11 @@
 //! A task runs the library's `consume`, with a handler that passes each message to the program and waits for its verdict.
 //! The program keeps one `Receive` request pending meanwhile, and so learns if the handler was cancelled.
 
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
 use futures_util::FutureExt;
-use raft_over_mqtt::__private::Data;
+use raft_over_mqtt::__private::{Data, warn};
 use raft_over_mqtt::messaging::{Message, MessagingError, Output, Qos, Subscription};
 use raft_over_mqtt::{Error, RaftNode};
 use serde::Serialize;
@@ -18,6 +19,25 @@ use crate::lock;
 
 /// The most messages of a subscription in one answer.
 const BATCH: usize = 64;
+
+/// How many messages this process is handling. A signal waits for them.
+pub(crate) static DELIVERIES: AtomicUsize = AtomicUsize::new(0);
+
+/// Counts towards [`DELIVERIES`] until it is dropped.
+struct Counted;
+
+impl Counted {
+    fn new() -> Counted {
+        DELIVERIES.fetch_add(1, Ordering::SeqCst);
+        Counted
+    }
+}
+
+impl Drop for Counted {
+    fn drop(&mut self) {
+        DELIVERIES.fetch_sub(1, Ordering::SeqCst);
+    }
+}
 
 /// A message from the broker.
 #[derive(Clone, Debug, Serialize)]
@@ -64,6 +84,8 @@ pub(crate) async fn next_batch(subscription: &mut Subscription) -> Vec<MessageIn
 
 /// A running consumer, which ends when this is dropped.
 pub(crate) struct Consumer {
+    node: RaftNode,
+    name: String,
     events: AsyncMutex<mpsc::UnboundedReceiver<Result<Answer, Failure>>>,
     current: Arc<Mutex<Option<Delivery>>>,
     stop: watch::Sender<()>,
@@ -97,6 +119,13 @@ impl Consumer {
             count += 1;
             courier.clone().deliver(count, message, out)
         };
+        let consumer = Consumer {
+            node: node.clone(),
+            name: name.clone(),
+            events: AsyncMutex::new(events),
+            current,
+            stop,
+        };
         tokio::spawn(async move {
             tokio::select! {
                 // A verdict that came just before the stop still counts.
@@ -105,11 +134,7 @@ impl Consumer {
                 _ = stopped.changed() => {}
             }
         });
-        Consumer {
-            events: AsyncMutex::new(events),
-            current,
-            stop,
-        }
+        consumer
     }
 
     /// Returns the next delivery or cancellation, or nothing once the consumer has ended.
@@ -136,9 +161,14 @@ impl Consumer {
             .is_some_and(|it| it.out.is_active())
     }
 
-    pub(crate) fn on_handled(&self, delivery: u64, error: Option<String>) {
+    pub(crate) fn on_handled(&self, delivery: u64, error: Option<String>, cancelled: bool) {
         if let Some(current) = lock(&self.current).take_if(|it| it.number == delivery) {
             let _ = current.verdict.send(error);
+        } else if let Some(error) = error.filter(|_| !cancelled) {
+            let name = &self.name;
+            let line =
+                format!("consumer {name}: the handler failed after it was interrupted: {error}");
+            warn(&self.node, &line);
         }
     }
 
@@ -150,6 +180,7 @@ impl Consumer {
 
 impl Courier {
     async fn deliver(self, number: u64, message: Message, out: Output) -> Result<(), Failure> {
+        let _counted = Counted::new();
         let (verdict, handled) = oneshot::channel();
         let event = Answer::Delivery {
             delivery: number,

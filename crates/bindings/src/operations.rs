@@ -38,6 +38,7 @@ pub(crate) async fn carry_out(
     Request {
         on,
         timeout,
+        fence,
         operation,
     }: Request,
     number: u64,
@@ -46,13 +47,12 @@ pub(crate) async fn carry_out(
     warn: Warn<'_>,
 ) -> Result<Done, Failure> {
     check_size(&operation)?;
-    let kv = || {
-        let kv = handles.api(on)?.cluster().kv();
-        Ok::<Kv, Failure>(match timeout {
-            Some(timeout) => kv.with_timeout(timeout.0),
-            None => kv,
-        })
+    let timed = |kv: Kv| match timeout {
+        Some(timeout) => kv.with_timeout(timeout.0),
+        None => kv,
     };
+    let kv = || handles.api(on).map(|api| timed(api.cluster().kv()));
+    let writer = || fence.map_or_else(kv, |fence| handles.fenced(fence).map(timed));
     let made = |handle| Ok((Answer::Handle { handle: number }, Some(handle)));
     let answer = match operation {
         Operation::Start { options } => {
@@ -126,19 +126,21 @@ pub(crate) async fn carry_out(
             }
         }
         Operation::Json { request } => json(&*handles.api(on)?, &request).await?,
-        Operation::Put { key, value, lease } => {
-            written(kv()?.put_with(key.0, value.0, lease.map(LeaseId)).await?)
-        }
-        Operation::Delete { key } => written(kv()?.delete(key.0).await?),
+        Operation::Put { key, value, lease } => written(
+            writer()?
+                .put_with(key.0, value.0, lease.map(LeaseId))
+                .await?,
+        ),
+        Operation::Delete { key } => written(writer()?.delete(key.0).await?),
         Operation::Swap {
             key,
             expected,
             value,
         } => {
             let (expected, value) = (expected.map(|data| data.0), value.map(|data| data.0));
-            written(kv()?.compare_and_swap(key.0, expected, value).await?)
+            written(writer()?.compare_and_swap(key.0, expected, value).await?)
         }
-        Operation::Add { key, delta } => Answer::Sum(Sum(kv()?.add(key.0, delta).await?)),
+        Operation::Add { key, delta } => Answer::Sum(Sum(writer()?.add(key.0, delta).await?)),
         Operation::Get { key } => {
             let found = kv()?.get(key.0).await?;
             found.map_or(Answer::Nothing, |pair| Answer::Entry(pair.into()))
@@ -157,7 +159,7 @@ pub(crate) async fn carry_out(
         Operation::Transact { transaction } => {
             let transaction = transaction.read().map_err(|why| Failure::option(&why))?;
             transaction.check_size()?;
-            kv()?.transact(transaction).await?.into()
+            writer()?.transact(transaction).await?.into()
         }
         Operation::Watch {
             range,
@@ -333,8 +335,12 @@ pub(crate) async fn carry_out(
             }
             _ => handles.consumer(on)?.next().await?,
         },
-        Operation::Handled { delivery, error } => {
-            handles.consumer(on)?.on_handled(delivery, error);
+        Operation::Handled {
+            delivery,
+            error,
+            cancelled,
+        } => {
+            handles.consumer(on)?.on_handled(delivery, error, cancelled);
             Answer::Nothing
         }
         Operation::Session { options } => {

@@ -15,8 +15,16 @@ pub struct Request {
     #[serde(default)]
     pub(crate) on: u64,
     pub(crate) timeout: Option<Millis>,
+    pub(crate) fence: Option<Fence>,
     #[serde(flatten)]
     pub(crate) operation: Operation,
+}
+
+/// The leadership on whose behalf a request writes: the handle of its claim, or of a consumer with a `delivery`.
+#[derive(Clone, Copy, Debug, Deserialize)]
+pub(crate) struct Fence {
+    pub(crate) on: u64,
+    pub(crate) delivery: Option<u64>,
 }
 
 /// An operation, with the arguments of the library's function.
@@ -168,6 +176,9 @@ pub(crate) enum Operation {
     Handled {
         delivery: u64,
         error: Option<String>,
+        /// The error only says that the handler was cancelled.
+        #[serde(default)]
+        cancelled: bool,
     },
     // The MQTT client of programs for 1.2.1.
     Session {

@@ -3,17 +3,21 @@
 //! A package handles signals in its language, to hand over the lead first. Such a handler never runs in a program that
 //! hangs, which the signal would have ended without the package. So a thread sees each signal too, and ends the process
 //! if the handler does not run. Nothing is handed over then: the program may still be at its work.
+//!
+//! A consumer gets time to finish its message first, even if that blocks the event loop.
 
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+use raft_over_mqtt::__private::FINISH_TIMEOUT;
 use signal_hook::iterator::{Handle, Signals};
 use signal_hook::{flag, low_level};
 
 use crate::lock;
+use crate::messaging::DELIVERIES;
 
 /// How long the handler may take to begin.
 const PATIENCE: Duration = Duration::from_secs(1);
@@ -90,10 +94,18 @@ fn start() -> io::Result<Handle> {
 }
 
 fn end_unless_handled(signal: i32) {
-    std::thread::sleep(PATIENCE);
-    let handled = HANDLED.fetch_and(!bit(signal), Ordering::SeqCst);
-    if (handled | OWNED.load(Ordering::SeqCst)) & bit(signal) != 0 {
-        return;
+    let limit = Instant::now() + FINISH_TIMEOUT + PATIENCE;
+    let is_consuming = || DELIVERIES.load(Ordering::SeqCst) > 0;
+    loop {
+        let was_consuming = is_consuming();
+        std::thread::sleep(PATIENCE);
+        let handled = HANDLED.fetch_and(!bit(signal), Ordering::SeqCst);
+        if (handled | OWNED.load(Ordering::SeqCst)) & bit(signal) != 0 {
+            return;
+        }
+        if !(was_consuming || is_consuming()) || Instant::now() >= limit {
+            break;
+        }
     }
     // The first process of a container does not end by a signal.
     if std::process::id() != 1 {

@@ -94,6 +94,7 @@ node.rs       messaging           publish
 node.rs       stopped             stop
 node.rs       shutdown            stop
 leadership.rs token               token
+leadership.rs kv                  kv
 leadership.rs is_held             isHeld
 leadership.rs remaining           - a time that a pause of the event loop makes wrong; the token does not go wrong
 leadership.rs is_stop_requested   signal
@@ -348,7 +349,7 @@ const PYTHON: [(&str, &str); 2] = [("signal", "lost"), ("change", "status")];
 #[test]
 fn python_has_the_same_names_in_its_own_spelling() {
     let package = root().join("packages/python/python/raft_over_mqtt");
-    let files = ["_node.py", "_state.py", "errors.py"].map(|file| package.join(file));
+    let files = ["_kv.py", "_node.py", "_state.py", "errors.py"].map(|file| package.join(file));
     let text = files.map(|file| fs::read_to_string(file).expect("a file"));
     let text = text.concat();
     let words: Vec<&str> = text

@@ -30,17 +30,17 @@ async function main() {
   });
   const server = app.listen(Number(PORT), () => console.log(JSON.stringify({ port: server.address().port })));
 
-  await node.tryLead(async (signal) => {
-    for await (const _ of setInterval(1_000, undefined, { signal })) await send(node);
+  await node.tryLead(async (signal, _token, kv) => {
+    for await (const _ of setInterval(1_000, undefined, { signal })) await send(kv);
   });
 }
 
 /** Sends each reminder once: the transaction fails where another node was faster. */
-async function send(node) {
-  const { entries } = await node.list({ prefix: 'reminder/' });
+async function send(kv) {
+  const { entries } = await kv.list({ prefix: 'reminder/' });
   for (const { key, value, modified } of entries) {
     const name = String(key).slice('reminder/'.length);
-    const { succeeded } = await node.txn({
+    const { succeeded } = await kv.txn({
       if: [{ key, modified }],
       then: [{ delete: key }, { put: `sent/${name}`, value: `${ID}: ${value}` }],
     });

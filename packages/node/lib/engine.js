@@ -83,7 +83,7 @@ async function ask(request, { signal, background = false, warn } = {}) {
     });
   } catch (error) {
     // Made anew here, where the stack shows the caller.
-    throw error instanceof RaftError ? new RaftError(error) : error;
+    throw error instanceof RaftError && error !== signal?.reason ? new RaftError(error) : error;
   } finally {
     signal?.removeEventListener('abort', abort);
   }

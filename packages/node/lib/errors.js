@@ -1,3 +1,5 @@
+const { inspect } = require('node:util');
+
 /** What went wrong; `code` says what one can do about it. */
 class RaftError extends Error {
   constructor({ code, message, oldest, missing, locked }) {
@@ -19,4 +21,16 @@ class RaftError extends Error {
  */
 const wrong = (message) => new RaftError({ code: 'OPTION', message });
 
-module.exports = { RaftError, wrong };
+/**
+ * Whether work has thrown only because its signal was aborted.
+ * @type {(error: any, signal: AbortSignal) => boolean}
+ */
+const isAbort = (error, signal) => signal.aborted && (error === signal.reason || error?.name === 'AbortError');
+
+/**
+ * Describes anything that was thrown, for the log.
+ * @type {(error: unknown) => string}
+ */
+const describe = (error) => (error instanceof Error ? String(error) : inspect(error));
+
+module.exports = { RaftError, describe, isAbort, wrong };

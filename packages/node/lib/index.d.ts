@@ -251,10 +251,18 @@ export interface Subscription extends AsyncIterableIterator<Message> {
   [Symbol.asyncDispose](): Promise<void>;
 }
 
+/**
+ * The cluster's keys, for the leader's work. A write fails with `LEASE_ENDED` once that leadership is over, or with
+ * `UNKNOWN` if it was in progress then. It never follows a write of the next leader.
+ */
+export type Kv = Pick<RaftNode, 'put' | 'delete' | 'cas' | 'add' | 'get' | 'entry' | 'list' | 'txn'>;
+
 /** The second argument of a consumer's handler. It works until the handler ends. */
 export interface Output {
   /** Queues a message. The one that is being handled is acknowledged only when the broker has accepted this one. */
   publish(topic: string, payload: Data, options?: PublishOptions): Promise<void>;
+  /** The keys. As with `publish`, a call that fails without being awaited fails the handler. */
+  readonly kv: Kv;
   /** The leader's fencing token. */
   readonly token: number;
   /** Aborted if the node loses the lead. The next leader then gets the same message. */
@@ -270,6 +278,11 @@ export interface Claim {
   readonly isHeld: boolean;
   release(): Promise<void>;
   [Symbol.asyncDispose](): Promise<void>;
+}
+
+/** The claim of the only leader. */
+export interface Leadership extends Claim {
+  readonly kv: Kv;
 }
 
 export interface LockOptions extends Cancel {
@@ -433,17 +446,21 @@ export class RaftNode extends State<NodeEvents> {
   waitForLeader(options?: RequestOptions): Promise<string>;
   setMetric(metric: number): Promise<void>;
   /** Waits until it leads. A transfer aborts the claim's signal, and then waits up to 10 s for its `release()`. */
-  leadership(options?: Cancel): Promise<Claim>;
+  leadership(options?: Cancel): Promise<Leadership>;
   /**
    * Runs `work` whenever this node leads, and resolves when the work returns by itself or the node is stopped. Its
    * signal is aborted when the lead is lost, and a planned hand-over then waits up to 10 s for the work to return.
    *
    * Before this call and after its end, the node leaves the lead to nodes that have work. If `work` throws, this
-   * rejects, and the node also stays behind the others for a back-off, which outlasts a restart.
+   * rejects, and the node also stays behind the others for a back-off, which outlasts a restart. An error after
+   * the signal was aborted is only logged. Write through `kv`, since nothing can cancel a promise.
    */
-  tryLead<T>(work: (signal: AbortSignal, token: number) => T | Promise<T>, options?: Cancel): Promise<T | undefined>;
+  tryLead<T>(
+    work: (signal: AbortSignal, token: number, kv: Kv) => T | Promise<T>,
+    options?: Cancel,
+  ): Promise<T | undefined>;
   /** Like {@link tryLead}, but keeps the lead unless `work` throws, and fails with `CLOSED` once the node has stopped. */
-  whileLeader<T>(work: (signal: AbortSignal, token: number) => T | Promise<T>, options?: Cancel): Promise<T>;
+  whileLeader<T>(work: (signal: AbortSignal, token: number, kv: Kv) => T | Promise<T>, options?: Cancel): Promise<T>;
   /**
    * Calls `handler` for each message, on the leader only, at least once and in order. It resolves when the node stops.
    * If the handler throws, this rejects, and the next leader gets the same message.
@@ -472,7 +489,7 @@ export class RaftNode extends State<NodeEvents> {
 export class RaftClient extends State<Pick<NodeEvents, 'log'>> {
   private constructor();
   static connect(options: ClusterOptions & Cancel): Promise<RaftClient>;
-  /** Gives up its locks and elections, and ends the connection. */
+  /** Gives up its locks and elections, sends what was published, and ends the connection. */
   close(): Promise<void>;
   [Symbol.asyncDispose](): Promise<void>;
 }

@@ -1,11 +1,15 @@
 // Subscriptions, and the loop that passes a consumer's messages to its handler.
 
 const { known } = require('./arguments.js');
+const { Calls } = require('./calls.js');
 const { ask, native } = require('./engine.js');
-const { RaftError } = require('./errors.js');
+const { RaftError, describe, isAbort } = require('./errors.js');
+const { handlerEnded, handlerStarts } = require('./handlers.js');
 
 /** @typedef {import('./index.js').Message} Message */
 /** @typedef {(message: Message, out: import('./index.js').Output) => unknown} Handler */
+/** @typedef {import('./state.js').State} State */
+/** @typedef {{ error: unknown, cancelled: boolean }} Failure */
 /** @typedef {{ delivery: number, token: number, message: Message }} Delivery */
 
 /** The messages that match one filter, as an async iterator. */
@@ -60,30 +64,41 @@ class Subscription {
 
 /**
  * Runs the native consumer `on` to its end.
- * @type {(on: number, handler: Handler, signal?: AbortSignal) => Promise<void>}
+ * @type {(node: State, on: number, handler: Handler, signal?: AbortSignal) => Promise<void>}
  */
-async function consume(on, handler, signal) {
+async function consume(node, on, handler, signal) {
   const receive = () => ask({ op: 'receive', on }, { signal });
   let failure;
   try {
     for (let next = receive(), event = await next; event; event = await next) {
+      handlerEnded(on);
       next = receive();
       if (event.delivery === undefined) continue;
-      failure = await handle(on, event, handler, next);
-      await ask({ op: 'handled', on, delivery: event.delivery, error: failure && String(failure.error) });
+      // It may be rejected before anything awaits it.
+      next.catch(() => {});
+      await handlerStarts(on);
+      signal?.throwIfAborted();
+      failure = await handle(node, on, event, handler, next);
+      // The caller's cancellation is not a failure of the handler.
+      if (failure?.cancelled) signal?.throwIfAborted();
+      const error = failure && describe(failure.error);
+      await ask({ op: 'handled', on, delivery: event.delivery, error, cancelled: failure?.cancelled ?? false });
+      // A signal also waits until a failure has been reported.
+      if (!failure) handlerEnded(on);
     }
   } catch (error) {
     throw failure && error?.code === 'UNEXPECTED' ? failure.error : error;
   } finally {
     await ask({ op: 'release', on });
+    handlerEnded(on);
   }
 }
 
 /**
  * Calls the handler, and returns what it throws. If the `next` event comes first, the lead was lost.
- * @type {(on: number, event: Delivery, handler: Handler, next: Promise<unknown>) => Promise<{ error: unknown } | undefined>}
+ * @type {(node: State, on: number, event: Delivery, handler: Handler, next: Promise<unknown>) => Promise<Failure | undefined>}
  */
-async function handle(on, { delivery, token, message }, handler, next) {
+async function handle(node, on, { delivery, token, message }, handler, next) {
   // The message may have waited for a blocked event loop.
   if (!native().isHeld(on)) return;
   let running = new AbortController();
@@ -91,18 +106,23 @@ async function handle(on, { delivery, token, message }, handler, next) {
     () => running?.abort(new RaftError({ code: 'LEASE_ENDED', message: 'the node no longer leads' })),
     (error) => running?.abort(error),
   );
-  const publishes = [];
+  const calls = new Calls();
   const publish = async (topic, payload, options) => {
     const { signal, ...given } = known(options, ['qos', 'retain']);
-    publishes.push(ask({ ...given, op: 'publish', on, delivery, topic, payload }, { signal }));
-    await publishes.at(-1);
+    await ask({ ...given, op: 'publish', on, delivery, topic, payload }, { signal });
   };
   try {
-    await handler(message, { publish, token, signal: running.signal });
-    // The acknowledgement must also follow publishes that the handler did not await.
-    await Promise.allSettled(publishes);
+    await handler(message, {
+      publish: (...args) => calls.track(publish(...args)),
+      get kv() {
+        return node._fenced({ on, delivery }, calls.track);
+      },
+      token,
+      signal: running.signal,
+    });
+    await calls.finish();
   } catch (error) {
-    return { error };
+    return { error, cancelled: isAbort(error, running.signal) };
   } finally {
     running = undefined;
   }

@@ -164,6 +164,11 @@ class RaftNode extends State {
     }
   }
 
+  /** @param {string} line */
+  _warn(line) {
+    if (this.#options.log !== false) super._warn(line);
+  }
+
   /** The node stopped by itself. */
   _fail(error) {
     this.emit('error', error);
@@ -242,10 +247,11 @@ class RaftNode extends State {
 
   /** Waits until this node is the only leader. */
   async leadership(options) {
-    return new Claim(await this._ask({ op: 'lead' }, options));
+    const lead = await this._ask({ op: 'lead' }, options);
+    return Object.assign(new Claim(lead), { kv: this._fenced({ on: lead.handle }) });
   }
 
-  /** Runs `work(signal, token)` whenever this node leads. Another node takes over however this call ends. */
+  /** Runs `work(signal, token, kv)` whenever this node leads. Another node takes over however this call ends. */
   async tryLead(work, options) {
     return this.#work(work, options, true);
   }
@@ -280,7 +286,7 @@ class RaftNode extends State {
       return lead;
     };
     try {
-      const result = await whileHeld(claim, work, given.signal);
+      const result = await whileHeld(this, claim, work, given.signal);
       if (worker.handle) await ask({ op: 'release', on: worker.handle });
       return result;
     } catch (error) {
@@ -302,7 +308,7 @@ class RaftNode extends State {
   async consume(name, filters, handler, options) {
     checkWork(handler);
     const { handle } = await this._ask({ op: 'consume', name, filters: [filters].flat() }, options);
-    await consume(handle, handler, options?.signal);
+    await consume(this, handle, handler, options?.signal);
   }
 
   /** Deletes a consumer's session from the broker, with all messages that it has not handled. */
@@ -371,6 +377,8 @@ class RaftClient extends State {
     const handle = this.#handle;
     this.#handle = undefined;
     this.#closed.abort();
+    // Earlier calls are one `await` away from the native part, and must get there first.
+    await undefined;
     if (handle !== undefined) await ask({ op: 'stop', on: handle }).finally(() => end(this));
   }
 

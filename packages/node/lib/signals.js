@@ -3,6 +3,7 @@
 
 const { constants } = require('node:os');
 const { isMainThread } = require('node:worker_threads');
+const { afterHandlers } = require('./handlers.js');
 const { load } = require('./native.js');
 
 /** @type {NodeJS.Signals[]} */
@@ -29,9 +30,17 @@ function onSignals({ endNow, endWhenDone }) {
   isListening = true;
   const native = load();
   const onSignal = (signal) => {
+    if (isOwned(signal)) {
+      native.signalHandled(constants.signals[signal]);
+      // To many programs SIGHUP says to read their settings again.
+      return signal === 'SIGHUP' ? undefined : endWhenDone();
+    }
+    // The native guard stays armed meanwhile, in case a handler blocks the event loop.
+    const isFirst = afterHandlers(() => endBy(signal), native.finishTimeout());
+    if (!isFirst && signal === 'SIGINT') endBy(signal);
+  };
+  const endBy = (signal) => {
     native.signalHandled(constants.signals[signal]);
-    // To many programs SIGHUP says to read their settings again.
-    if (isOwned(signal)) return signal === 'SIGHUP' ? undefined : endWhenDone();
     endNow();
     globalThis[copies]--;
     for (const one of SIGNALS) process.off(one, onSignal);

@@ -4,8 +4,9 @@ const { EventEmitter } = require('node:events');
 const { setTimeout: sleep } = require('node:timers/promises');
 const { checkEncoding, checkNoList, checkWork, jsonOf, kindOf, known } = require('./arguments.js');
 const { ask, claims, native, tell } = require('./engine.js');
-const { RaftError, wrong } = require('./errors.js');
+const { RaftError, describe, isAbort, wrong } = require('./errors.js');
 const { Subscription } = require('./messaging.js');
+const { load } = require('./native.js');
 const { checkBeforeTimers, checkedOnRead } = require('./waking.js');
 
 /** How far apart claims may be lost that one outage ends, in milliseconds. */
@@ -107,7 +108,7 @@ class Candidate {
   async whileElected(work, options) {
     checkWork(work);
     const given = known(options, []);
-    return whileHeld(() => this._stand(given), work, given.signal);
+    return whileHeld(this.#state, () => this._stand(given), work, given.signal);
   }
 
   /** Stands until it has won, also while no leader answers. The caller has to release the claim. */
@@ -200,6 +201,9 @@ class Watch {
   }
 }
 
+/** The methods that a leadership and a handler's `out` offer as `kv`. */
+const KV_METHODS = ['put', 'delete', 'cas', 'add', 'get', 'entry', 'list', 'txn'];
+
 /** The replicated state. */
 class State extends EventEmitter {
   /** The option `stderrWarnings`. */
@@ -213,10 +217,25 @@ class State extends EventEmitter {
   /** Asks it, with the `options` of a call, which may have these `names` and a signal. */
   async _ask(request, options, names = []) {
     const { signal, ...given } = known(options, names);
-    return ask(
-      { ...given, ...request, on: await this._on() },
-      { signal, warn: (line) => this._log({ line, level: 'warn', warning: line }) },
-    );
+    return ask({ ...given, ...request, on: await this._on() }, { signal, warn: (line) => this._warn(line) });
+  }
+
+  /**
+   * Returns the keys, with writes tied to a leadership or a delivery. `track` sees the promise of each call.
+   * @type {(fence: { on: number, delivery?: number }, track?: (call: Promise<unknown>) => Promise<unknown>) => import('./index.js').Kv}
+   */
+  _fenced(fence, track = (call) => call) {
+    const fenced = { _ask: (request, ...rest) => this._ask({ ...request, fence }, ...rest) };
+    const method =
+      (name) =>
+      (...args) =>
+        track(State.prototype[name].apply(fenced, args));
+    return Object.fromEntries(KV_METHODS.map((name) => [name, method(name)]));
+  }
+
+  /** @param {string} line */
+  _warn(line) {
+    this._log({ line, level: 'warn', warning: line });
   }
 
   /** Whether the program handles log lines itself. */
@@ -326,7 +345,12 @@ class State extends EventEmitter {
     checkWork(work);
     const { signal, ...given } = known(options, ['ttl', ...CANDIDACY]);
     if (isService(given)) return (await this.candidate(name, value, given)).whileElected(work, { signal });
-    return whileHeld(() => this._stand({ op: 'campaign', name, value, ttl: given.ttl }, { signal }), work, signal);
+    return whileHeld(
+      this,
+      () => this._stand({ op: 'campaign', name, value, ttl: given.ttl }, { signal }),
+      work,
+      signal,
+    );
   }
 
   /** Waits for a win that still holds: one may have come and gone while the event loop hung. */
@@ -366,18 +390,25 @@ class State extends EventEmitter {
  * Runs `work(signal, token)` while a claim is held: its signal is aborted when that is lost, and once it has come to
  * its end it begins anew when the claim is held again, until it ends by itself.
  */
-async function whileHeld(claiming, work, signal) {
+async function whileHeld(state, claiming, work, signal) {
   for (;;) {
     const claim = await claiming();
     const until = signal ? checkedOnRead(AbortSignal.any([signal, claim.signal]), () => claim._check()) : claim.signal;
+    const judge = (error) => {
+      const [ending, warning] = load().judgeWork(until.aborted, error);
+      if (warning) state._warn(warning);
+      return ending;
+    };
     try {
       if (!claim.isHeld) continue;
-      const done = await work(until, claim.token);
-      if (!until.aborted) return done;
+      const done = await work(until, claim.token, ...(claim.kv ? [claim.kv] : []));
+      if (judge() === 'return') return done;
     } catch (error) {
       if (error?.code === 'LEASE_ENDED') await sleep(APART, undefined, { signal: claim.signal }).catch(() => {});
-      if (!until.aborted) claim._crashed();
-      if (!claim.signal.aborted) throw error;
+      const hasFailed = !isAbort(error, until) && judge(describe(error)) === 'fail';
+      if (hasFailed) claim._crashed();
+      // With the claim still held, the caller has cancelled the work.
+      if (hasFailed || claim.isHeld) throw error;
     } finally {
       // What cannot be released now ends with its lease.
       await claim.release().catch(() => {});

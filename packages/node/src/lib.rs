@@ -122,6 +122,19 @@ pub fn generate_key() -> napi::Result<String> {
     bindings::generate_key().map_err(|failure| Error::from_reason(failure.message))
 }
 
+/// Judges one run of a program's work. Returns `repeat`, `return` or `fail`, and then any warning to log.
+#[napi]
+pub fn judge_work(was_interrupted: bool, error: Option<String>) -> Vec<String> {
+    let (ending, warning) = bindings::judge_work(was_interrupted, error.as_deref());
+    std::iter::once(ending.to_owned()).chain(warning).collect()
+}
+
+/// How long a running handler may take to finish, in milliseconds.
+#[napi]
+pub fn finish_timeout() -> f64 {
+    bindings::FINISH_TIMEOUT.as_secs_f64() * 1000.0
+}
+
 /// The directory in `folder` for the node of this name.
 #[napi]
 pub fn dir_named(folder: String, name: String) -> String {

@@ -24,6 +24,7 @@ node_red=${MQRAFT_NODE_RED:-$(node -p 'parseInt(process.versions.node) >= 22 ? "
 package=$(node "$here/../pack.js" "$folder")
 nodes=$(node "$here/../../node-red/pack.js" "$folder")
 cp "$here"/*.js "$here"/*.ts "$here"/../examples/*.js "$here"/../../node-red/test/*.{js,xz} "$folder"
+cp "$here/../../../crates/node/tests/endings.txt" "$folder"
 cd "$folder"
 npm init -y >/dev/null
 npm install --no-audit --no-fund --silent "./$package" "./$nodes" "node-red@$node_red" \

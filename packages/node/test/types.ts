@@ -50,6 +50,11 @@ export async function modern(signal: AbortSignal): Promise<void> {
 export async function elected(): Promise<void> {
   await using node = await RaftNode.elect('mqtt://a', 'gw-1', { metric: 10, stderrWarnings: false });
   node.on('presence', (kind, peer) => kind === 'departed' && peer.metric.toFixed());
+  await node.tryLead((_signal, token, kv) => kv.put('token', `${token}`));
+  await node.consume('meter', 'pulse', async (_, { kv }) => (await kv.get('total', 'utf8'))?.trim());
+  await (await node.leadership()).kv.add('total');
+  // @ts-expect-error: only a leadership has keys.
+  (await node.lock('press-7')).kv;
   await node.stepDown(30_000);
   await (await RaftNode.elect(['mqtt://a'], 'gw-2')).stepDown();
   // @ts-expect-error: this mode has no list of voters.

@@ -31,7 +31,7 @@ async def main(name: str, broker: str, key_file: str) -> None:
         print(f"{name} acts, with fencing token {lead.token}", flush=True)
         async for change in node.watch(Prefix("motion/"), current=True):
             room = change.key.decode().removeprefix("motion/")
-            await node.put(f"light/{room}", change.value or "off")
+            await lead.kv.put(f"light/{room}", change.value or "off")
 
     async with node:
         await node.while_leader(automation)

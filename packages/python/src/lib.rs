@@ -165,16 +165,22 @@ fn generate_key() -> PyResult<String> {
     bindings::generate_key().map_err(|failure| PyOSError::new_err(failure.message))
 }
 
+/// Judges one run of a program's work. Returns `repeat`, `return` or `fail`, and the warning to log.
+#[pyfunction]
+fn judge_work(was_interrupted: bool, error: Option<String>) -> (&'static str, Option<String>) {
+    bindings::judge_work(was_interrupted, error.as_deref())
+}
+
 /// Has this signal end the process if `signal_handled` is not called for it soon.
 #[pyfunction]
 fn guard_signal(signal: i32) -> PyResult<()> {
     Ok(signals::guard(signal)?)
 }
 
-/// The package's handler runs for this signal.
+/// The package's handler is ending the process, so this signal needs no guard any more.
 #[pyfunction]
 fn signal_handled(signal: i32) {
-    signals::handled(signal);
+    signals::set_owned(signal, true);
 }
 
 /// This process was forked off: guarded signals end it at once.
@@ -187,6 +193,8 @@ fn forked() {
 #[pymodule(name = "_native")]
 fn native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_class::<Engine>()?;
+    module.add("FINISH_TIMEOUT", bindings::FINISH_TIMEOUT.as_secs_f64())?;
+    module.add_function(wrap_pyfunction!(judge_work, module)?)?;
     module.add_function(wrap_pyfunction!(guard_signal, module)?)?;
     module.add_function(wrap_pyfunction!(signal_handled, module)?)?;
     module.add_function(wrap_pyfunction!(forked, module)?)?;

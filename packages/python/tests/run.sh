@@ -41,6 +41,7 @@ else
   pip install --quiet --disable-pip-version-check "$folder"/raft_over_mqtt-*.whl
 fi
 cp "$package"/tests/*.py "$package"/examples/*.py "$package/README.md" "$folder"
+cp "$package/../../crates/node/tests/endings.txt" "$folder"
 cd "$folder"
 # As the oldest Python that pyproject.toml allows.
 mypy --strict --python-version 3.10 --package raft_over_mqtt

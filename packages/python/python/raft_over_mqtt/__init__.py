@@ -3,10 +3,11 @@
 Everything here is for `asyncio`; :mod:`raft_over_mqtt.sync` has the same for programs without it.
 """
 
+from ._kv import Data, Entry, Kv, Prefix, Transacted, Written
 from ._messaging import Message, Output, Subscription
 from ._native import generate_key
 from ._node import ActiveNode, HandOver, RaftClient, RaftNode, Status
-from ._state import Candidate, Change, Claim, Claiming, Data, Entry, Member, Prefix, Transacted, Watch, Written
+from ._state import Candidate, Change, Claim, Claiming, Member, Watch
 from .errors import (
     BrokerError,
     Busy,
@@ -43,6 +44,7 @@ __all__ = [
     "FileError",
     "Full",
     "HandOver",
+    "Kv",
     "LeaseEnded",
     "Member",
     "Message",

@@ -15,6 +15,7 @@ import weakref
 from collections.abc import Callable, Iterator
 from typing import Any, NamedTuple
 
+from ._handlers import handlers
 from ._native import Engine, forked, guard_signal, signal_handled
 from .errors import Closed, OptionError, RaftError, error_of
 
@@ -206,6 +207,9 @@ def _shut_down() -> None:
 
 
 def _on_terminate(number: int, _frame: object) -> None:
+    # The native guard stays armed meanwhile, in case a handler hangs in an extension.
+    if handlers.defer(number):
+        return
     signal_handled(number)
     _shut_down()
     signal.signal(number, signal.SIG_DFL)
@@ -233,6 +237,7 @@ def hand_over_at_end() -> None:
 def _after_fork() -> None:
     """Lets go of the locks that the parent's nodes hold: it could not start them again while this process lives."""
     forked()
+    handlers.reset()
     _bridges.clear()
     stores = list(directories)
     directories.clear()

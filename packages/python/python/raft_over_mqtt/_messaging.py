@@ -6,11 +6,14 @@ import asyncio
 import contextlib
 import inspect
 from collections import deque
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable
 from dataclasses import dataclass
 from typing import Any
 
 from ._bridge import Asked, Bridge
+from ._calls import Calls
+from ._handlers import handlers
+from ._kv import FencedKv, Kv
 
 
 @dataclass(frozen=True)
@@ -88,12 +91,17 @@ class Subscription(_Receiver, AsyncIterator[Message]):
 class Output:
     """The second argument of a consumer's handler. It works until the handler ends."""
 
-    def __init__(self, way: Bridge, consumer: int, event: dict[str, Any]) -> None:
+    def __init__(
+        self, way: Bridge, consumer: int, event: dict[str, Any], ask_node: Callable[..., Awaitable[Any]]
+    ) -> None:
         """Wrap a delivery of a native consumer."""
         self._way = way
         self._delivery = {"on": consumer, "delivery": event["delivery"]}
         #: The leader's fencing token.
         self.token: int = event["token"]
+        self._calls = calls = Calls()
+        #: The keys, with writes that are refused once the lead is lost.
+        self.kv: Kv = FencedKv(lambda op, **request: calls.track(ask_node(op, **request)), self._delivery)
 
     @property
     def is_active(self) -> bool:
@@ -102,7 +110,8 @@ class Output:
 
     async def publish(self, topic: str, payload: str | bytes, *, qos: int = 1, retain: bool = False) -> None:
         """Queue a message. The one that is being handled is acknowledged only when the broker has accepted this one."""
-        await self._way.ask("publish", topic=topic, payload=payload, qos=qos, retain=retain, **self._delivery)
+        call = self._way.ask("publish", topic=topic, payload=payload, qos=qos, retain=retain, **self._delivery)
+        await self._calls.track(call)
 
 
 class Consumer(_Receiver):
@@ -110,12 +119,25 @@ class Consumer(_Receiver):
 
     _error: BaseException | None = None
 
+    def __init__(self, way: Bridge, handle: int, ask_node: Callable[..., Awaitable[Any]]) -> None:
+        """Wrap a native consumer of the node that `ask_node` asks."""
+        super().__init__(way, handle)
+        self._ask_node = ask_node
+
+    async def _close(self) -> None:
+        try:
+            await super()._close()
+        finally:
+            handlers.end(self)
+
     async def next(self) -> tuple[Message, Output] | None:
         """Wait for a message, or for the node to stop. Raises the handler's error if that has ended the consumer."""
         try:
             while (event := await self._receive()) is not None:
                 if "delivery" in event:
-                    return Message(**event["message"]), Output(self._way, self._handle, event)
+                    await handlers.start(self)
+                    return Message(**event["message"]), Output(self._way, self._handle, event, self._ask_node)
+                handlers.end(self)
                 self._error = None
             return None
         except Exception:
@@ -123,10 +145,15 @@ class Consumer(_Receiver):
                 raise
         raise self._error
 
-    async def report(self, out: Output, error: BaseException | None) -> None:
+    async def report(self, out: Output, error: BaseException | None, *, cancelled: bool = False) -> None:
         """Report how the handler has ended."""
         self._error = error
-        await self._way.ask("handled", error=None if error is None else repr(error), **out._delivery)
+        await self._way.ask(
+            "handled", error=None if error is None else repr(error), cancelled=cancelled, **out._delivery
+        )
+        # A signal also waits until a failure has been reported.
+        if error is None:
+            handlers.end(self)
 
     async def run(self, handler: Callable[[Message, Output], object]) -> None:
         """Run `handler` for each message. An event that comes meanwhile means that the lead was lost."""
@@ -139,7 +166,7 @@ class Consumer(_Receiver):
                     if task.cancel():
                         await asyncio.wait([task])
                 error = RuntimeError("the handler was cancelled") if task.cancelled() else task.exception()
-                await self.report(delivery[1], error)
+                await self.report(delivery[1], error, cancelled=task.cancelled())
         finally:
             await self._close()
 
@@ -148,3 +175,4 @@ async def _call(handler: Callable[[Message, Output], object], message: Message, 
     # The message may have waited for a blocked event loop.
     if out.is_active and inspect.isawaitable(result := handler(message, out)):
         await result
+    await out._calls.finish()

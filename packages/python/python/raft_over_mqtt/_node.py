@@ -149,11 +149,15 @@ class RaftClient(State):
         hand_over_at_end()
 
     async def close(self) -> None:
-        """Give up its locks and elections, and end the connection."""
-        way, handle = self._way, self._handle
-        self._handle = None
-        if way is not None and handle is not None:
-            await way.ask("stop", on=handle)
+        """Give up its locks and elections, send what was published, and end the connection."""
+        try:
+            # Tasks that were created to publish get their turn first.
+            await asyncio.sleep(0)
+        finally:
+            way, handle = self._way, self._handle
+            self._handle = None
+            if way is not None and handle is not None:
+                await way.ask("stop", on=handle)
 
     async def __aenter__(self) -> RaftClient:
         """Connect."""
@@ -326,11 +330,17 @@ class RaftNode(State):
                 return
             if event == "presence":
                 self._call(event, told["kind"], ActiveNode(**told["node"]))
-            elif event == "log" and self._calls["log"] is None:
+            elif event == "log":
                 self._log(told["line"], told["level"], told["warning"])
             else:
-                values = {"leader": ("token",), "log": ("line",), "connection": ("connected",)}.get(event, ())
+                values = {"leader": ("token",), "connection": ("connected",)}.get(event, ())
                 self._call(event, *(told[name] for name in values))
+
+    def _log(self, line: str, level: str, warning: str | None) -> None:
+        if self._calls["log"] is None:
+            super()._log(line, level, warning)
+        else:
+            self._call("log", line)
 
     def _fail(self, error: RaftError) -> None:
         """Tell why it has stopped by itself: also without `on_error`."""
@@ -367,8 +377,12 @@ class RaftNode(State):
         """Give up its locks and elections, hand the lead over if it has it, and stop."""
         if self._handle is None or self._way is None:
             return
-        self._is_stopping = True
-        await self._way.ask("stop", on=self._handle)
+        self._is_stopping, handle = True, self._handle
+        try:
+            # Tasks that were created to publish get their turn first.
+            await asyncio.sleep(0)
+        finally:
+            await self._way.ask("stop", on=handle)
         if self._telling is not None and not self._way.has_ended:
             # Not awaited itself: cancelled with this, it would not tell the end.
             await asyncio.wait([self._telling])
@@ -429,11 +443,12 @@ class RaftNode(State):
         It is cancelled when the lead is lost, and a planned hand-over then waits up to 10 s for its `finally` blocks.
 
         Before this call and after its end, the node leaves the lead to nodes that have work. If `work` raises, so does
-        this, and the node also stays behind the others for a back-off, which outlasts a restart.
+        this, and the node also stays behind the others for a back-off, which outlasts a restart. An error after
+        the lead was lost is only logged.
         """
         check_callable(work, "work")
         with await self._worker(gives_way=True):
-            return await while_held(self.leadership, work)
+            return await while_held(self.leadership, work, forgiven=Exception)
         return None
 
     async def while_leader(self, work: Callable[[Claim], Awaitable[T]]) -> T:
@@ -480,7 +495,7 @@ class RaftNode(State):
     async def _consumer(self, name: str, filters: str | Sequence[str]) -> Consumer:
         way, _ = self._running()
         made = await self._ask("consume", name=name, filters=[filters] if isinstance(filters, str) else list(filters))
-        return Consumer(way, made["handle"])
+        return Consumer(way, made["handle"], self._ask)
 
     async def remove_consumer(self, name: str) -> None:
         """Delete a consumer's session from the broker, with all messages that it has not handled."""

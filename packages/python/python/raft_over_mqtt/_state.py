@@ -13,10 +13,12 @@ from dataclasses import dataclass
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, TypeVar
 
-from ._arguments import check_callable, json_of, milliseconds, steps
+from ._arguments import check_callable, json_of, milliseconds
 from ._bridge import Asked, Bridge, hiding_nothing
+from ._kv import Data, Entry, FencedKv, Kv, Prefix, _range
 from ._log import log_line
 from ._messaging import Subscription
+from ._native import judge_work
 from .errors import Closed, LeaseEnded, OptionError, RaftError, error_of
 
 if TYPE_CHECKING:
@@ -26,30 +28,6 @@ T = TypeVar("T")
 
 # How far apart claims may be lost that one outage ends, in seconds.
 _APART = 2.5
-
-#: A key or a value: text is stored as UTF-8.
-Data = str | bytes
-
-
-@dataclass(frozen=True)
-class Prefix:
-    """All keys that begin so, where one key could be named too."""
-
-    prefix: Data
-
-
-@dataclass(frozen=True)
-class Entry:
-    """A key as it stands."""
-
-    key: bytes
-    value: bytes
-    #: The revisions at which it came to be and was last set.
-    created: int
-    modified: int
-    #: How often it was set since it came to be.
-    version: int
-    lease: int | None
 
 
 @dataclass(frozen=True)
@@ -65,26 +43,6 @@ class Change:
 
 
 @dataclass(frozen=True)
-class Written:
-    """What a write did."""
-
-    #: Whether it was done: a `cas` found the expected value, a `delete` the key.
-    applied: bool
-    revision: int
-
-
-@dataclass(frozen=True)
-class Transacted:
-    """What a transaction did."""
-
-    #: Whether its conditions held.
-    succeeded: bool
-    revision: int
-    #: Of each action: `None` for a put, the number that was deleted, the sum, or what was read.
-    results: list[int | list[Entry] | None]
-
-
-@dataclass(frozen=True)
 class Member:
     """A member of the cluster."""
 
@@ -97,12 +55,7 @@ class Member:
 
 
 # `list` is a method of State, and no type within it.
-Entries = list[Entry]
 Members = list[Member]
-
-
-def _range(keys: Data | Prefix) -> dict[str, Data]:
-    return {"prefix": keys.prefix} if isinstance(keys, Prefix) else {"key": keys}
 
 
 def is_failure(error: BaseException | None) -> bool:
@@ -113,8 +66,10 @@ def is_failure(error: BaseException | None) -> bool:
 class Claim:
     """Something that is held and can be lost: the lead, a lock, an election that was won."""
 
-    def __init__(self, way: Bridge, claim: dict[str, int]) -> None:
+    def __init__(self, way: Bridge, claim: dict[str, int], state: State, *, leads: bool = False) -> None:
         """For an answer of the native part."""
+        self._state = state
+        self._leads = leads
         self._way = way
         self._handle = claim["handle"]
         self._is_released = False
@@ -125,6 +80,20 @@ class Claim:
     def is_held(self) -> bool:
         """Whether it is held at this moment. What takes long afterwards needs the token."""
         return self._way.engine.is_held(self._handle)
+
+    @property
+    def kv(self) -> Kv:
+        """The keys, with writes that are refused once this leadership is over. Locks and elections have none."""
+        if not self._leads:
+            raise AttributeError("only the leadership of a node has `kv`, not a lock or a named election")
+        return FencedKv(self._state._ask, {"on": self._handle})
+
+    def _repeats(self, error: Exception | None, *, was_interrupted: bool) -> bool:
+        """Log a failure of its work, and return whether the work has to run again."""
+        ending, warning = judge_work(was_interrupted, None if error is None else repr(error))
+        if warning:
+            self._state._log(warning, "warn", warning)
+        return ending == "repeat"
 
     async def lost(self) -> None:
         """Waits until it is lost or released."""
@@ -344,7 +313,7 @@ class Watch(AsyncIterator[Change]):
                 self._way.engine.close(self._handle)
 
 
-class State:
+class State(Kv):
     """The replicated state."""
 
     _way: Bridge | None = None
@@ -387,65 +356,6 @@ class State:
         way, _ = self._running()
         return Subscription(way, (await self._ask("subscribe", filter=filter, qos=qos))["handle"])
 
-    async def put(self, key: Data, value: Data, *, lease: int | None = None, timeout: float | None = None) -> Written:
-        """Set a key. It is on the disks of a majority when this returns."""
-        return Written(**await self._ask("put", key=key, value=value, lease=lease, timeout=milliseconds(timeout)))
-
-    async def delete(self, key: Data, *, timeout: float | None = None) -> Written:
-        """Remove a key; `applied` says whether it was there."""
-        return Written(**await self._ask("delete", key=key, timeout=milliseconds(timeout)))
-
-    async def cas(
-        self, key: Data, expected: Data | None, value: Data | None, *, timeout: float | None = None
-    ) -> Written:
-        """Set a key if it has the expected value; `None` stands for a key that is not there."""
-        request = {"key": key, "expected": expected, "value": value}
-        return Written(**await self._ask("swap", **request, timeout=milliseconds(timeout)))
-
-    async def add(self, key: Data, delta: int = 1, *, timeout: float | None = None) -> int:
-        """Add to a decimal number, and return the sum."""
-        total: int = await self._ask("add", key=key, delta=delta, timeout=milliseconds(timeout))
-        return total
-
-    async def get(self, key: Data, *, timeout: float | None = None) -> bytes | None:
-        """Read a value; what was written before is seen."""
-        entry = await self.entry(key, timeout=timeout)
-        return None if entry is None else entry.value
-
-    async def entry(self, key: Data, *, timeout: float | None = None) -> Entry | None:
-        """Read a value with its revisions."""
-        entry = await self._ask("get", key=key, timeout=milliseconds(timeout))
-        return entry and Entry(**entry)
-
-    async def list(self, keys: Data | Prefix, *, timeout: float | None = None) -> Entries:
-        """Read all keys of a range, in order."""
-        listed = await self._ask("list", range=_range(keys), timeout=milliseconds(timeout))
-        return [Entry(**entry) for entry in listed["entries"]]
-
-    async def txn(
-        self,
-        *,
-        conditions: Sequence[Mapping[str, Any]] = (),
-        then: Sequence[Mapping[str, Any]] = (),
-        otherwise: Sequence[Mapping[str, Any]] = (),
-        timeout: float | None = None,
-    ) -> Transacted:
-        """Do `then` if all conditions hold, and else `otherwise`: all of it at one revision, or nothing.
-
-        A condition is `{"key": "door", "value": "open"}` or `{"key": "door", "absent": True}`, an action
-        `{"put": "door", "value": "shut"}`, `{"add": "count", "delta": 1}`, `{"get": "door"}` or `{"delete": "door"}`.
-        """
-        transaction = {
-            "if": steps(conditions, "conditions"),
-            "then": steps(then, "then"),
-            "else": steps(otherwise, "otherwise"),
-        }
-        done = await self._ask("transact", transaction=transaction, timeout=milliseconds(timeout))
-        read = [
-            [Entry(**entry) for entry in result] if isinstance(result, list) else result for result in done["results"]
-        ]
-        return Transacted(done["succeeded"], done["revision"], read)
-
     def watch(self, keys: Data | Prefix, *, since: int | None = None, current: bool = False) -> Watch:
         """Tell every change from the revision `since` on; without it, from when the watch has begun.
 
@@ -473,7 +383,7 @@ class State:
     async def _claim(self, op: str, **request: Any) -> Claim:
         """Wait for a claim. A place in the queue that an outage of the broker ends is taken again after it."""
         way, _ = self._running()
-        return Claim(way, await self._ask(op, **request))
+        return Claim(way, await self._ask(op, **request), self, leads=op == "lead")
 
     async def _win(self, **request: Any) -> Claim:
         """Wait for a win that still holds: one may have come and gone while the event loop hung."""
@@ -495,7 +405,7 @@ class State:
         request = {"name": name, "permits": permits, "ttl": milliseconds(ttl), "wait": False}
         way, _ = self._running()
         claim = await self._ask("lock", **request)
-        return claim and Claim(way, claim)
+        return claim and Claim(way, claim, self)
 
     async def candidate(
         self,
@@ -587,29 +497,34 @@ class State:
         return leader
 
 
-async def while_held(claiming: Callable[[], Claiming], work: Callable[[Claim], Awaitable[T]]) -> T:
-    """Do work while a claim is held, and begin anew after it was lost, until the work comes to its end."""
+async def while_held(
+    claiming: Callable[[], Claiming], work: Callable[[Claim], Awaitable[T]], forgiven: type[Exception] = RaftError
+) -> T:
+    """Run work while a claim is held, until it ends by itself. After a loss, a `forgiven` error is only logged."""
     check_callable(work, "work")
+    task = asyncio.current_task()
+    assert task is not None
     while True:
-        block, done = claiming(), False
+        block, failure = claiming(), None
         try:
             async with block as claim:
                 try:
                     result = await work(claim)
-                except LeaseEnded:
-                    # Where this claim is lost too, the wait is cancelled.
-                    await asyncio.sleep(_APART)
+                except Exception as error:
+                    failure = error
+                    if isinstance(error, LeaseEnded):
+                        # Where this claim is lost too, the wait is cancelled.
+                        await asyncio.sleep(_APART)
                     raise
-                done = True
         except Exception as error:
             if block._claim is None:
                 raise
-            if not block._is_lost:
-                if not done:
-                    raise
-                # What cannot be released now ends with its lease.
-                return result
-            if not isinstance(error, RaftError):
+            if block._claim._repeats(failure, was_interrupted=block._is_lost):
+                # An error in a `finally` block must not swallow the caller's cancellation.
+                if isinstance(error, forgiven) and _cancelling(task) <= block._cancelling:
+                    continue
                 raise
-        else:
-            return result
+            # Otherwise only the release has failed, and the claim ends with its lease.
+            if failure is not None:
+                raise
+        return result

@@ -24,12 +24,13 @@ from collections.abc import Awaitable, Callable, Coroutine, Iterator, Mapping, S
 from types import TracebackType
 from typing import Any, Generic, TypeVar
 
-from . import _messaging, _node, _state
+from . import _kv, _messaging, _node, _state
 from ._arguments import check_plain_function, with_options_of
 from ._bridge import hand_over_at_end, hiding_nothing
+from ._kv import Data, Entries, Entry, Prefix, Transacted, Written
 from ._messaging import Message
 from ._node import ActiveNode, Status
-from ._state import Change, Data, Entries, Entry, Members, Prefix, Transacted, Written
+from ._state import Change, Members
 from .errors import Closed, LeaseEnded, RaftError
 
 T = TypeVar("T")
@@ -114,6 +115,53 @@ def _claim(claiming: Awaitable[_state.Claim | None]) -> list[Claim]:
     return [Claim(claim) for claim in made]
 
 
+class Kv:
+    """The cluster's keys, as :class:`raft_over_mqtt.Kv`."""
+
+    def __init__(self, keys: _kv.Kv) -> None:
+        """Wrap the keys of the event loop."""
+        self._inner = keys
+
+    def put(self, key: Data, value: Data, *, lease: int | None = None, timeout: float | None = None) -> Written:
+        """Set a key. It is on the disks of a majority when this returns."""
+        return _wait(self._inner.put(key, value, lease=lease, timeout=timeout))
+
+    def delete(self, key: Data, *, timeout: float | None = None) -> Written:
+        """Remove a key; `applied` says whether it was there."""
+        return _wait(self._inner.delete(key, timeout=timeout))
+
+    def cas(self, key: Data, expected: Data | None, value: Data | None, *, timeout: float | None = None) -> Written:
+        """Set a key if it has the expected value; `None` stands for a key that is not there."""
+        return _wait(self._inner.cas(key, expected, value, timeout=timeout))
+
+    def add(self, key: Data, delta: int = 1, *, timeout: float | None = None) -> int:
+        """Add to a decimal number, and return the sum."""
+        return _wait(self._inner.add(key, delta, timeout=timeout))
+
+    def get(self, key: Data, *, timeout: float | None = None) -> bytes | None:
+        """Read a value; what was written before is seen."""
+        return _wait(self._inner.get(key, timeout=timeout))
+
+    def entry(self, key: Data, *, timeout: float | None = None) -> Entry | None:
+        """Read a value with its revisions."""
+        return _wait(self._inner.entry(key, timeout=timeout))
+
+    def list(self, keys: Data | Prefix, *, timeout: float | None = None) -> Entries:
+        """Read all keys of a range, in order."""
+        return _wait(self._inner.list(keys, timeout=timeout))
+
+    def txn(
+        self,
+        *,
+        conditions: Sequence[Mapping[str, Any]] = (),
+        then: Sequence[Mapping[str, Any]] = (),
+        otherwise: Sequence[Mapping[str, Any]] = (),
+        timeout: float | None = None,
+    ) -> Transacted:
+        """Do `then` if all conditions hold, and else `otherwise`, as :meth:`raft_over_mqtt.RaftNode.txn`."""
+        return _wait(self._inner.txn(conditions=conditions, then=then, otherwise=otherwise, timeout=timeout))
+
+
 class Claim:
     """Something that is held and can be lost: the lead, a lock, an election that was won."""
 
@@ -127,6 +175,11 @@ class Claim:
     def is_held(self) -> bool:
         """Whether it is held at this moment: look before each step of long work."""
         return self._claim.is_held
+
+    @property
+    def kv(self) -> Kv:
+        """The keys, with writes that are refused once this leadership is over. Locks and elections have none."""
+        return Kv(self._claim.kv)
 
     def release(self) -> None:
         """Leave it to the next."""
@@ -150,22 +203,22 @@ class Claim:
             self.release()
 
 
-def _while_held(claiming: Callable[[], Claim], work: Callable[[Claim], T]) -> T:
-    """Does work when a claim is held, and begins anew if it was lost meanwhile."""
+def _while_held(claiming: Callable[[], Claim], work: Callable[[Claim], T], forgiven: type[Exception] = RaftError) -> T:
+    """Run work while a claim is held, until it ends by itself. After a loss, a `forgiven` error is only logged."""
     check_plain_function(work, "work")
     while True:
         claim = claiming()
         claim._claim._will_release()
         try:
             done = work(claim)
-            if claim.is_held:
+            if not claim._claim._repeats(None, was_interrupted=not claim.is_held):
                 return done
-        except RaftError as error:
+        except Exception as error:
             # What was lost may be why. One outage ends several claims, a little apart.
             end = time.monotonic() + (_state._APART if isinstance(error, LeaseEnded) else 0)
             while claim.is_held and time.monotonic() < end:
                 time.sleep(0.05)
-            if claim.is_held:
+            if not (claim._claim._repeats(error, was_interrupted=not claim.is_held) and isinstance(error, forgiven)):
                 claim._claim._ends_with(error)
                 raise
         except BaseException as error:
@@ -256,6 +309,8 @@ class Output:
         self._out = out
         #: The leader's fencing token.
         self.token = out.token
+        #: The keys, with writes that are refused once the lead is lost.
+        self.kv = Kv(out.kv)
 
     @property
     def is_active(self) -> bool:
@@ -267,7 +322,7 @@ class Output:
         _wait(self._out.publish(topic, payload, qos=qos, retain=retain))
 
 
-class _State(Generic[Of]):
+class _State(Kv, Generic[Of]):
     """The replicated state."""
 
     _inner: Of
@@ -279,45 +334,6 @@ class _State(Generic[Of]):
     def subscribe(self, filter: str, *, qos: int = 1) -> Subscription:
         """Subscribe to a topic filter. It misses what is published while the connection is down."""
         return Subscription(_wait(self._inner.subscribe(filter, qos=qos)))
-
-    def put(self, key: Data, value: Data, *, lease: int | None = None, timeout: float | None = None) -> Written:
-        """Set a key. It is on the disks of a majority when this returns."""
-        return _wait(self._inner.put(key, value, lease=lease, timeout=timeout))
-
-    def delete(self, key: Data, *, timeout: float | None = None) -> Written:
-        """Remove a key; `applied` says whether it was there."""
-        return _wait(self._inner.delete(key, timeout=timeout))
-
-    def cas(self, key: Data, expected: Data | None, value: Data | None, *, timeout: float | None = None) -> Written:
-        """Set a key if it has the expected value; `None` stands for a key that is not there."""
-        return _wait(self._inner.cas(key, expected, value, timeout=timeout))
-
-    def add(self, key: Data, delta: int = 1, *, timeout: float | None = None) -> int:
-        """Add to a decimal number, and return the sum."""
-        return _wait(self._inner.add(key, delta, timeout=timeout))
-
-    def get(self, key: Data, *, timeout: float | None = None) -> bytes | None:
-        """Read a value; what was written before is seen."""
-        return _wait(self._inner.get(key, timeout=timeout))
-
-    def entry(self, key: Data, *, timeout: float | None = None) -> Entry | None:
-        """Read a value with its revisions."""
-        return _wait(self._inner.entry(key, timeout=timeout))
-
-    def list(self, keys: Data | Prefix, *, timeout: float | None = None) -> Entries:
-        """Read all keys of a range, in order."""
-        return _wait(self._inner.list(keys, timeout=timeout))
-
-    def txn(
-        self,
-        *,
-        conditions: Sequence[Mapping[str, Any]] = (),
-        then: Sequence[Mapping[str, Any]] = (),
-        otherwise: Sequence[Mapping[str, Any]] = (),
-        timeout: float | None = None,
-    ) -> Transacted:
-        """Do `then` if all conditions hold, and else `otherwise`, as :meth:`raft_over_mqtt.RaftNode.txn`."""
-        return _wait(self._inner.txn(conditions=conditions, then=then, otherwise=otherwise, timeout=timeout))
 
     def watch(self, keys: Data | Prefix, *, since: int | None = None, current: bool = False) -> Iterator[Change]:
         """Tell every change after this call, or from the revision `since` on."""
@@ -423,7 +439,7 @@ class RaftClient(_State[_node.RaftClient]):
         hand_over_at_end()
 
     def close(self) -> None:
-        """Give up its locks and elections, and end the connection."""
+        """Give up its locks and elections, send what was published, and end the connection."""
         _end(self._inner.close())
 
     def __enter__(self) -> RaftClient:
@@ -553,7 +569,7 @@ class RaftNode(_State[_node.RaftNode]):
         """
         check_plain_function(work, "work")
         with _wait(self._inner._worker(gives_way=True)):
-            return _while_held(self.leadership, work)
+            return _while_held(self.leadership, work, forgiven=Exception)
         return None
 
     def while_leader(self, work: Callable[[Claim], T]) -> T:
