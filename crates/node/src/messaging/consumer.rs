@@ -109,6 +109,12 @@ impl RaftNode {
                         }
                     };
                     match result {
+                        Err(error) if !out.is_active() => {
+                            consumer.warn(&format!(
+                                "the handler failed after it was interrupted: {error}"
+                            ));
+                            continue;
+                        }
                         _ if !out.is_active() => continue,
                         Ok(()) => inbox.acknowledge(),
                         Err(error) => {
