@@ -5,8 +5,13 @@
 
 use std::collections::BTreeSet;
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
+use raft::{
+    ClientId, Command, Entry, HardState, Index, NodeKey, Payload, Persist, PersistSeq,
+    RequestNumber, Term,
+};
+use store::{RealDisk, Store, StoreOptions};
 use testkit::{Broker, PATIENCE, Rng, TempDir, number_from_env, sized, temp_dir, wait_for};
 
 use super::writer::Writer;
@@ -63,6 +68,31 @@ fn no_acknowledged_write_is_lost() {
         );
     };
     std::thread::scope(|scope| (0..lanes).for_each(|lane| drop(scope.spawn(move || run(lane)))));
+}
+
+#[test]
+fn the_judge_finds_a_write_in_a_masked_frame() {
+    let (home, options) = (temp_dir(), StoreOptions::new("gw-1", "plant"));
+    let disk = RealDisk::open(home.path()).unwrap();
+    let (mut store, _) = Store::open(disk, &options, || NodeKey(1)).unwrap();
+    // A sector of zeros forces a mask, as does a frame that ends one byte into a sector.
+    let data = [b"a word".as_slice(), &[0; 1024]].concat();
+    let command = Command::new(ClientId(1), RequestNumber(1), data.into());
+    let write = Persist {
+        seq: PersistSeq(1),
+        hard_state: Some(HardState {
+            term: Term(1),
+            ..HardState::default()
+        }),
+        ..Persist::of_entries(vec![Entry::new(
+            Index(1),
+            Term(1),
+            Payload::Command(command),
+        )])
+    };
+    store.write(&[write]).unwrap();
+    assert!(!contents(home.path(), "wal-").contains("a word"));
+    assert!(logged_commands(home.path()).contains("a word"));
 }
 
 struct Site {
@@ -141,8 +171,11 @@ impl Site {
         let acknowledged = visitor.acknowledged();
         assert!(visitor.ask("words").starts_with("error"));
         assert_eq!(visitor.acknowledged(), acknowledged);
-        let log = contents(home.path(), "wal-");
-        assert!(acknowledged.iter().all(|word| log.contains(word)));
+        visitor.kill();
+        let log = logged_commands(home.path());
+        for word in acknowledged {
+            assert!(log.contains(&word), "{word} is lost\n{}", visitor.log());
+        }
     }
 
     fn new_disk(&mut self, n: usize) {
@@ -222,21 +255,31 @@ fn others(n: usize) -> impl Iterator<Item = usize> {
     (0..NAMES.len()).filter(move |other| *other != n)
 }
 
-/// The text in all files below `path` whose names start with `prefix`.
-fn contents(path: &Path, prefix: &str) -> String {
+/// The text of the commands that a restart would recover. The raw files may not show it, since the store masks some frames.
+fn logged_commands(home: &Path) -> String {
+    let identity = files(home, "identity").pop().expect("a data directory");
+    let recovered = Store::read(&RealDisk::peek(identity.parent().unwrap())).unwrap();
+    let entries = recovered.durable.entries.iter();
+    entries
+        .filter_map(|entry| match &entry.payload {
+            Payload::Command(command) => Some(String::from_utf8_lossy(&command.data)),
+            _ => None,
+        })
+        .collect()
+}
+
+fn contents(home: &Path, prefix: &str) -> String {
+    let text = |file| String::from_utf8_lossy(&fs::read(file).unwrap()).into_owned();
+    files(home, prefix).into_iter().map(text).collect()
+}
+
+/// All files below `path` whose names start with `prefix`.
+fn files(path: &Path, prefix: &str) -> Vec<PathBuf> {
+    let name = path.file_name().unwrap().to_string_lossy();
     match fs::read_dir(path) {
         Ok(entries) => entries
-            .map(|entry| contents(&entry.unwrap().path(), prefix))
+            .flat_map(|entry| files(&entry.unwrap().path(), prefix))
             .collect(),
-        Err(_)
-            if path
-                .file_name()
-                .unwrap()
-                .to_string_lossy()
-                .starts_with(prefix) =>
-        {
-            String::from_utf8_lossy(&fs::read(path).unwrap()).into_owned()
-        }
-        Err(_) => String::new(),
+        Err(_) => Vec::from_iter(name.starts_with(prefix).then(|| path.to_owned())),
     }
 }
