@@ -42,8 +42,13 @@ impl Default for OnlineNodes {
 }
 
 impl OnlineNodes {
-    /// Replaces the list, and sends the differences.
-    pub(crate) fn set(&self, own: ActiveNode, peers: impl IntoIterator<Item = ActiveNode>) {
+    /// Replaces the list, and sends the differences. The last node of a pair can work, and be listed, without a connection.
+    pub(crate) fn set(
+        &self,
+        own: ActiveNode,
+        peers: impl IntoIterator<Item = ActiveNode>,
+        is_connected: bool,
+    ) {
         let peers: Peers = peers.into_iter().map(|node| (id(&node), node)).collect();
         let mut list = lock(&self.0);
         if let Some((events, _)) = list.senders.as_ref().filter(|_| list.peers != peers) {
@@ -53,12 +58,12 @@ impl OnlineNodes {
             }
         }
         list.peers = peers;
-        list.set_own(Some(own));
+        list.set_own(Some(own), is_connected);
     }
 
     /// Removes this node, which cannot tell what becomes of the others.
     pub(crate) fn disconnect(&self) {
-        lock(&self.0).set_own(None);
+        lock(&self.0).set_own(None, false);
     }
 
     pub(crate) fn end(&self) {
@@ -92,13 +97,9 @@ impl OnlineNodes {
 }
 
 impl List {
-    fn set_own(&mut self, own: Option<ActiveNode>) {
-        if let Some((_, connection)) = self
-            .senders
-            .as_ref()
-            .filter(|_| self.own.is_some() != own.is_some())
-        {
-            connection.send_replace(own.is_some());
+    fn set_own(&mut self, own: Option<ActiveNode>, is_connected: bool) {
+        if let Some((_, connection)) = &self.senders {
+            connection.send_if_modified(|was| std::mem::replace(was, is_connected) != is_connected);
         }
         self.own = own;
     }
@@ -181,9 +182,9 @@ mod tests {
             tags: Default::default(),
         };
         let online = Arc::<OnlineNodes>::default();
-        online.set(node(0), [node(1)]);
+        online.set(node(0), [node(1)], true);
         let mut reader = Reader::new(Arc::clone(&online));
-        (2..=BACKLOG).for_each(|number| online.set(node(0), [node(number)]));
+        (2..=BACKLOG).for_each(|number| online.set(node(0), [node(number)], true));
         let events: Vec<_> = std::iter::from_fn(|| reader.next().now_or_never()?).collect();
         use PresenceEvent::{Arrived, Departed};
         assert_eq!(

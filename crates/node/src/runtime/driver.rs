@@ -758,6 +758,7 @@ impl Driver {
 
     fn publisher(&mut self) -> (&mut StatusPublisher, View<'_>) {
         let view = View {
+            is_connected: !self.sessions.are_all_down() || self.has_direct_path(),
             is_cut_off: self.is_cut_off(),
             is_stopping: self.state.stopping || self.state.finish_by.is_some(),
             replica: &self.replica,

@@ -43,6 +43,8 @@ pub(super) struct View<'a> {
     pub(super) shared: &'a Shared,
     pub(super) integrations: &'a mut Integrations,
     pub(super) cluster_log: &'a mut ClusterLog,
+    /// Whether a broker or a direct path is up. The last node of a pair may have neither, and not count as cut off.
+    pub(super) is_connected: bool,
     pub(super) is_cut_off: bool,
     pub(super) is_stopping: bool,
 }
@@ -99,6 +101,7 @@ impl StatusPublisher {
                 node.shared.online.set(
                     own,
                     nodes.into_iter().chain(node.integrations.active_nodes()),
+                    node.is_connected,
                 );
             }
             None if node.is_cut_off && node.sessions.has_tried() => node.shared.online.disconnect(),

@@ -155,6 +155,25 @@ async fn the_back_off_outlasts_a_restart() {
     assert!(best.status().trouble.unwrap().contains("failed lately"));
 }
 
+#[tokio::test]
+async fn the_last_node_of_two_reports_that_it_has_lost_the_broker() {
+    let mut cluster = cluster(&NAMES[..2]).await;
+    let last = cluster.node("gw-1");
+    let connection = last.presence_manager().watch_connection();
+    cluster.kill("gw-2");
+    for has_keys in [false, true] {
+        let leads_alone = || last.is_leader() && last.status().voters.len() == 1;
+        cluster.wait_until(leads_alone).await;
+        if has_keys {
+            last.put("door", "open").await.unwrap();
+        }
+        cluster.stop_broker().await;
+        cluster.wait_until(|| !*connection.borrow()).await;
+        cluster.start_broker().await;
+        cluster.wait_until(|| *connection.borrow()).await;
+    }
+}
+
 /// A node's program, which begins without work.
 struct Program {
     node: RaftNode,
