@@ -9,6 +9,8 @@
 //! | An operator has declared the peer off. | The operator keeps it off until it can reach this node. |
 //! | The peer has shut down with the broker. | It has waived its take-over (`waiver.rs`). |
 //!
+//! The first two do not hold with `refound` in a cluster without keys, which a peer that returns would replace.
+//!
 //! A node that has never had a session since its start does not count as exclusive. It may be an old image of the disk,
 //! and only the broker would show that.
 
@@ -100,6 +102,7 @@ impl Pair {
         let has_reason = match &self.timed {
             _ if self.is_vouched() => true,
             _ if node.split_brain.has_foreign_nodes() => false,
+            _ if node.split_brain.refounds() && node.store.is_free_of_user_keys() => false,
             _ if node.is_cut_off && self.may_work_offline => true,
             Some(_) => has_rival,
             None => has_rival && !node.is_cut_off && node.is_exclusive(),
