@@ -682,7 +682,8 @@ impl World {
             } => self.hands_over_for_metric(host),
             // Relinquish follows.
             Told::Transfer { .. } | Told::TransferFailed { .. } | Told::NoSuccessor => {}
-            Told::Voter { .. } | Told::Members { .. } | Told::LeaseLapsed { .. } => {}
+            Told::Voter { .. } | Told::Members { .. } => {}
+            Told::LeaseLapsed { .. } | Told::ShorterFailover { .. } => {}
         }
     }
 

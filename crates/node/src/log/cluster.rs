@@ -478,6 +478,10 @@ impl ClusterLog {
                 let message = timing::lease_lapsed(*stall, *failover);
                 self.say("timing", now, Level::WARN, &message, Fields::default());
             }
+            Event::ShorterFailover { node } => {
+                let message = timing::shorter_failover(node);
+                self.say("timing", now, Level::WARN, &message, Fields::default());
+            }
             Event::TooShort(short) => {
                 self.say(
                     "timing",

@@ -50,6 +50,13 @@ pub(super) fn lease_lapsed(stall: Duration, failover: Option<Duration>) -> Strin
     )
 }
 
+pub(super) fn shorter_failover(node: &str) -> String {
+    format!(
+        "{node} has a shorter failover time than this node, or none. If it starts while this node is cut off from the \
+         broker, both can lead at once. Set the same --failover on all nodes"
+    )
+}
+
 pub(super) fn too_short(short: &TooShort) -> String {
     let TooShort {
         limit,

@@ -35,7 +35,8 @@ macro_rules! situation {
             presence: &$node.presence,
             agreed: &$node.roll_call.agreed,
             is_led: $node.is_led(),
-            has_older_release: $node.pace.older_release.is_some(),
+            has_impatient_peer: $node.pace.older_release.is_some()
+                || $node.pace.shorter_failover.is_some(),
             leaderless_since: $node.duplicates.leaderless_since,
             applied_term: $node.consensus.applied_term,
             queued_proposals: $node.consensus.proposals.len() as u64,

@@ -89,8 +89,8 @@ impl Contact {
     }
 
     fn update(&mut self, node: &Situation<'_>) {
-        // An older release that creates a cluster listens only for the length of its own lease.
-        let longest_gap = match node.has_older_release {
+        // If such a peer creates a cluster, it may listen only for the length of its own lease.
+        let longest_gap = match node.has_impatient_peer {
             true => self.lease(node),
             false => self.longest_lease,
         };

@@ -41,8 +41,8 @@ pub(crate) struct Situation<'a> {
     pub(crate) presence: &'a Presence,
     pub(crate) agreed: &'a Agreed,
     pub(crate) is_led: bool,
-    /// As leader, this node has last seen a release in the cluster that does not wait out a long lease.
-    pub(crate) has_older_release: bool,
+    /// Another node would not wait out this one's longest lease: it has an older release, or a shorter failover time.
+    pub(crate) has_impatient_peer: bool,
     pub(crate) leaderless_since: Option<Time>,
     /// The term of the last entry that was applied.
     pub(crate) applied_term: Term,

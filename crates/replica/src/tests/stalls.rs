@@ -256,6 +256,40 @@ fn the_lease_is_short_while_an_older_release_is_online() {
 }
 
 #[test]
+fn a_member_with_a_shorter_failover_time_is_named_and_never_leads_beside_a_stalled_leader() {
+    let configure = |config: &mut Config| match config.name.as_str() {
+        "a" => with_failover(config, 30),
+        _ => elect(config),
+    };
+    let mut fleet = settled(configure, 2, 1);
+    fleet.world.kill("b");
+    fleet.run(20);
+    assert_eq!(fleet.leaders(), ["a"]);
+    let is_warning = |it: &&Event| matches!(it, Event::ShorterFailover { node } if node == "b");
+    assert_eq!(events(&fleet).filter(is_warning).count(), 1);
+    assert_eq!(lease(&fleet), SECOND);
+    stall(&mut fleet, &["a"], 12 * SECOND);
+    fleet.world.forget_retained();
+    fleet.start("b");
+    fleet.run(11);
+    assert_eq!(fleet.leaders(), ["b"]);
+    fleet.run(60);
+    assert_eq!(fleet.leaders().len(), 1);
+}
+
+/// It would otherwise renew locks that the other node's new cluster grants again.
+#[test]
+fn the_last_node_of_two_without_keys_outlasts_a_restart_but_serves_nothing_offline() {
+    let mut fleet = settled(elect, 2, 80);
+    fleet.world.kill("b");
+    fleet.run(10);
+    assert!(outlasts_restart(&mut fleet, 3 * SECOND));
+    fleet.world.stop_broker();
+    fleet.run(1);
+    assert!(!fleet.world.node("a").replica.may_work_offline());
+}
+
+#[test]
 fn a_failover_time_is_used_for_the_lease_on_a_distant_link_and_is_kept() {
     for (count, round_trip) in sample(2, [(3, 300), (2, 80), (3, 80), (2, 300)]) {
         let mut fleet = settled(|config| with_failover(config, 10), count, round_trip);

@@ -102,6 +102,11 @@ pub enum Event {
         /// A failover time that would outlast it; `None` if the user has fixed the lease.
         failover: Option<Duration>,
     },
+    /// A member has a shorter failover time, or none, so it could lead a new cluster while this node still leads.
+    ShorterFailover {
+        /// The member's name.
+        node: String,
+    },
     /// A limit that a user has set is too short for the link or the disk.
     TooShort(TooShort),
     /// The tiebreaker of a pair has become ready, or has decided.

@@ -10,7 +10,7 @@ use std::time::Duration;
 use raft::{AgreedSettings, LeaseSource, Measured, NodeKey, Options, Settings};
 
 use crate::failover::Failover;
-use crate::replica::{LeaseReason, Replica};
+use crate::replica::{Event, LeaseReason, Replica};
 
 /// How many round trips a lease has to last to be chosen, and to be kept.
 const ROUND_TRIPS_TO_CHOOSE: u32 = 4;
@@ -91,27 +91,51 @@ impl Replica {
         }
     }
 
-    /// The lease that each voter asks for, as far as it has been heard since this process started.
+    /// Looks for a member that would create a new cluster before this node's longest lease has ended, and warns of it.
+    pub(super) fn watch_for_shorter_failover(&mut self) {
+        let found = self.find_shorter_failover();
+        if std::mem::replace(&mut self.pace.shorter_failover, found) != found
+            && let Some(key) = found
+        {
+            let node = self.called(key).to_string();
+            self.event(Event::ShorterFailover { node });
+        }
+    }
+
+    fn find_shorter_failover(&self) -> Option<NodeKey> {
+        let own = self.pace.failover.filter(|own| {
+            self.split_brain.refounds() && own.long_lease(Duration::ZERO) > Settings::LONG_LEASE
+        })?;
+        let members = self.raft.as_ref()?.configuration().all_members();
+        let asked = members.filter_map(|key| self.lease_asked_by(key));
+        let (lease, key) = asked.map(|(lease, _, key)| (lease, key)).min()?;
+        (lease < own.lease()).then_some(key)
+    }
+
+    /// The leases that the voters ask for, and that of a member which would not wait out a longer one.
     fn leases_asked_for(&self) -> Vec<(Duration, LeaseSource, NodeKey)> {
-        let Some(raft) = &self.raft else {
-            return Vec::new();
-        };
+        let voters = self
+            .raft
+            .iter()
+            .flat_map(|it| it.configuration().all_voters());
+        let nodes = voters.chain(self.pace.shorter_failover);
+        nodes.filter_map(|key| self.lease_asked_by(key)).collect()
+    }
+
+    /// `None` if the node has not been heard since this process started.
+    fn lease_asked_by(&self, key: NodeKey) -> Option<(Duration, LeaseSource, NodeKey)> {
         let usual = Settings::default();
-        let asked_by = |key| {
-            if key == self.endpoint.key {
-                return Some(self.pace.failover.map(Failover::lease));
-            }
+        let asked = if key == self.endpoint.key {
+            self.pace.failover.map(Failover::lease)
+        } else {
             let lease_ms = self.endpoint.peers.lease_ms(key)?;
             let asked = lease_ms.map(|lease_ms| Settings { lease_ms, ..usual });
             let asked = asked.filter(|asked| asked.are_valid() && asked.has_failover_lease());
-            Some(asked.map(Settings::lease))
+            asked.map(Settings::lease)
         };
-        let voters = raft.configuration().all_voters();
-        voters
-            .filter_map(|key| match asked_by(key)? {
-                Some(lease) => Some((lease, LeaseSource::Failover, key)),
-                None => Some((usual.lease(), LeaseSource::Automatic, key)),
-            })
-            .collect()
+        Some(match asked {
+            Some(lease) => (lease, LeaseSource::Failover, key),
+            None => (usual.lease(), LeaseSource::Automatic, key),
+        })
     }
 }

@@ -31,6 +31,8 @@ pub(crate) struct Pace {
     pub(crate) stalls: Stalls,
     /// A node that would not wait out a long lease, as of this node's last check as leader.
     pub(crate) older_release: Option<NodeKey>,
+    /// The member with the shortest failover time, if it would not wait out this node's longest lease.
+    pub(crate) shorter_failover: Option<NodeKey>,
     check_at: Time,
     lease_short_since: Option<Time>,
     lease_long_since: Option<Time>,
@@ -111,6 +113,7 @@ impl Replica {
         if self.leads() && self.depends_on_lease() {
             self.pace.older_release = self.find_older_release();
         }
+        self.watch_for_shorter_failover();
         self.fit_heartbeats();
         if self.leads() && self.has_unrecorded_founding_lease(agreed) {
             self.propose_settings(settings, LeaseSource::Operator);
