@@ -80,6 +80,7 @@ impl Session {
     /// Queues a call behind all earlier ones.
     pub(crate) fn call(&self, call: Call, tell: impl FnOnce(Result<(), Failure>) + Send + 'static) {
         let call = ordered::Call {
+            properties: mqtt::Properties::default(),
             kind: call.kind,
             topic: call.topic,
             payload: call.payload.map(|data| data.0).unwrap_or_default(),

@@ -220,13 +220,45 @@ impl Publisher {
     /// Acknowledges a message of a persistent session, once the broker has accepted all that was published before this
     /// call. If it refuses any of that, the connection ends instead.
     pub fn acknowledge(&self, packet_id: u16) {
+        self.push_ack(Some(packet_id));
+    }
+
+    /// Waits until the broker has accepted all that was published in this persistent session, and all PUBACKs are on
+    /// their way. Returns false if the connection ends first. Only one task may wait at a time.
+    pub async fn settled(&self) -> bool {
+        self.push_ack(None);
+        let mut done = self.link.done.subscribe();
+        while !self.link.acks.is_empty() {
+            select! {
+                () = self.link.acks.popped() => {}
+                _ = done.wait_for(|done| *done) => return false,
+            }
+        }
+        true
+    }
+
+    /// Like [`Publisher::flushed`], but returns false if this client ends first.
+    pub async fn flushed_unless_ended(&self) -> bool {
+        let mut done = self.link.done.subscribe();
+        select! {
+            () = self.flushed() => self.epoch().is_some(),
+            _ = done.wait_for(|done| *done) => false,
+        }
+    }
+
+    /// Whether the latest session uses MQTT 5.
+    pub fn is_v5(&self) -> bool {
+        self.link.is_v5.load(Ordering::Relaxed)
+    }
+
+    fn push_ack(&self, packet_id: Option<u16>) {
         let after = self.link.outbound.total();
         self.link.acks.push_over(PendingAck { packet_id, after });
     }
 
     /// How many calls of [`Publisher::acknowledge`] have led to a PUBACK.
     pub fn sent_acks(&self) -> u64 {
-        self.link.acks.total() - self.link.acks.len() as u64
+        self.link.sent_acks.load(Ordering::Relaxed)
     }
 
     /// Whether the broker still had the persistent session when this client connected.
@@ -335,9 +367,13 @@ impl Publisher {
             return Err(PublishError::InvalidTopic { topic });
         }
         let correlation = properties.correlation_data.as_ref().map_or(0, Bytes::len);
-        if correlation > MQTT_MAX_STRING {
+        let longest = properties
+            .texts()
+            .map(str::len)
+            .fold(correlation, usize::max);
+        if longest > MQTT_MAX_STRING {
             return Err(PublishError::TooLarge {
-                size: correlation,
+                size: longest,
                 max: MQTT_MAX_STRING,
             });
         }
@@ -534,6 +570,13 @@ impl fmt::Debug for Events {
 }
 
 impl Events {
+    /// Whether a message is waiting.
+    pub fn has_message(&self) -> bool {
+        self.link
+            .inbound
+            .any(|it| matches!(it, Event::Message(_) | Event::Oversized { .. }))
+    }
+
     /// The next event; `None` after [`Publisher::disconnect`], once the earlier ones are taken.
     /// Safe to cancel.
     pub async fn next(&mut self) -> Option<Event> {
@@ -719,6 +762,7 @@ impl Runner {
         self.link
             .is_resumed
             .store(session.is_resumed, Ordering::Relaxed);
+        self.link.is_v5.store(session.is_v5(), Ordering::Relaxed);
         self.link.addresses.send_replace(session.addresses.clone());
         self.link.epoch.store(self.last_epoch.0, Ordering::Release);
         let epoch = self.last_epoch;

@@ -13,6 +13,7 @@ use rumqttc_v5::mqttbytes as m5;
 use crate::acks::{self, Ack};
 use crate::answer::Answer;
 use crate::options::{Qos, Will};
+use crate::persistent::Persistence;
 use crate::reason::DisconnectReason;
 use crate::url::Credentials;
 
@@ -42,8 +43,8 @@ pub(crate) struct Codec {
     pub(crate) protocol: Protocol,
     /// The largest packet accepted.
     pub(crate) max_incoming: usize,
-    /// The expiry of a persistent session in seconds, or `None` for a clean session.
-    pub(crate) session_expiry: Option<u32>,
+    /// `None` for a clean session.
+    pub(crate) persistence: Option<Persistence>,
 }
 
 /// What CONNECT says.
@@ -64,30 +65,44 @@ pub(crate) struct Publish {
     pub(crate) properties: Properties,
 }
 
-/// What makes a message a request or the answer to one [MQTT 5, 4.10], and how long it lives. MQTT 3.1.1
-/// has none of it: there it is not sent, and what comes has none.
+/// The MQTT 5 properties of a message. With MQTT 3.1.1 they are neither sent nor received.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Properties {
-    /// Where the answer is to go. A claim of the sender: check it before you publish there.
+    /// The topic on which the sender expects a reply.
     pub response_topic: Option<String>,
-    /// By which the sender of a request knows its answer.
+    /// The bytes by which the sender of a request recognises its reply.
     pub correlation_data: Option<Bytes>,
-    /// After so many seconds the broker drops the message, also a retained one.
+    /// The seconds after which the broker drops the message, also a retained one.
     pub expiry_seconds: Option<u32>,
+    /// The payload's type, such as `application/json`.
+    pub content_type: Option<String>,
+    /// Names and values, in their order. A name can occur more than once.
+    pub user_properties: Vec<(String, String)>,
 }
 
 impl Properties {
+    /// Returns all strings in the properties.
+    #[doc(hidden)]
+    pub fn texts(&self) -> impl Iterator<Item = &str> {
+        let pairs = self
+            .user_properties
+            .iter()
+            .flat_map(|(name, value)| [name, value]);
+        self.response_topic
+            .iter()
+            .chain(&self.content_type)
+            .chain(pairs)
+            .map(String::as_str)
+    }
+
     /// What they add to a packet at most, with a byte of kind and two of length each.
     pub(crate) fn size(&self) -> usize {
-        let topic = self
-            .response_topic
-            .as_ref()
-            .map_or(0, |topic| topic.len() + 3);
+        let texts: usize = self.texts().map(|it| it.len() + 3).sum();
         let data = self
             .correlation_data
             .as_ref()
             .map_or(0, |data| data.len() + 3);
-        topic + data + self.expiry_seconds.map_or(0, |_| 5)
+        texts + data + self.expiry_seconds.map_or(0, |_| 5)
     }
 
     fn of_v5(properties: Option<v5::PublishProperties>) -> Properties {
@@ -96,6 +111,8 @@ impl Properties {
             response_topic: properties.response_topic,
             correlation_data: properties.correlation_data,
             expiry_seconds: properties.message_expiry_interval,
+            content_type: properties.content_type,
+            user_properties: properties.user_properties,
         }
     }
 
@@ -107,6 +124,8 @@ impl Properties {
             response_topic: self.response_topic.clone(),
             correlation_data: self.correlation_data.clone(),
             message_expiry_interval: self.expiry_seconds,
+            content_type: self.content_type.clone(),
+            user_properties: self.user_properties.clone(),
             ..v5::PublishProperties::default()
         })
     }
@@ -227,7 +246,8 @@ impl Codec {
                 let filters = filters.iter().map(|(filter, qos)| {
                     let mut subscription = v5::SubscribeFilter::new(filter, wire_qos(*qos));
                     subscription.nolocal = no_local.contains(filter);
-                    if self.session_expiry.is_some() {
+                    if let Some(persistence) = self.persistence {
+                        subscription.preserve_retain = persistence.retain_as_published;
                         subscription.retain_forward_rule = v5::RetainForwardRule::Never;
                     }
                     subscription
@@ -396,16 +416,12 @@ fn connect_v5(connect: &Connect<'_>, codec: &Codec) -> v5::Packet {
         None => v5::ConnectAuth::None,
     };
     let mut properties = v5::ConnectProperties::new();
-    let clean_start = codec.session_expiry.is_none();
+    let clean_start = codec.persistence.is_none();
     properties.max_packet_size = u32::try_from(codec.max_incoming)
         .ok()
         .filter(|_| clean_start);
-    properties.receive_maximum = Some(if clean_start {
-        RECEIVE_MAXIMUM
-    } else {
-        crate::persistent::WINDOW
-    });
-    properties.session_expiry_interval = codec.session_expiry;
+    properties.receive_maximum = Some(codec.persistence.map_or(RECEIVE_MAXIMUM, |it| it.window));
+    properties.session_expiry_interval = codec.persistence.map(Persistence::expiry_secs);
     let packet = v5::Connect {
         keep_alive: connect.keep_alive_secs,
         client_id: connect.client_id.to_owned(),
@@ -418,7 +434,7 @@ fn connect_v5(connect: &Connect<'_>, codec: &Codec) -> v5::Packet {
 fn connect_v311(connect: &Connect<'_>, codec: &Codec) -> v311::Packet {
     let mut packet = v311::Connect::new(connect.client_id);
     packet.keep_alive = connect.keep_alive_secs;
-    packet.clean_session = codec.session_expiry.is_none();
+    packet.clean_session = codec.persistence.is_none();
     packet.last_will = connect.will.map(|will| v311::LastWill {
         topic: will.topic.clone(),
         message: will.payload.clone(),
@@ -543,7 +559,7 @@ mod tests {
 
     fn codec(protocol: Protocol) -> Codec {
         Codec {
-            session_expiry: None,
+            persistence: None,
             protocol,
             max_incoming: 4096,
         }
@@ -650,6 +666,8 @@ mod tests {
                 response_topic: Some("req/panel/answer".to_owned()),
                 correlation_data: Some(Bytes::from_static(&[0, 0xFF])),
                 expiry_seconds: Some(90),
+                content_type: Some("text/plain".to_owned()),
+                user_properties: vec![("unit".to_owned(), "kWh".to_owned())],
             },
         };
         for (protocol, expected) in [

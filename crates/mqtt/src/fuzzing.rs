@@ -16,7 +16,7 @@ impl Checker {
     pub fn new(is_v5: bool) -> Checker {
         let protocol = if is_v5 { Protocol::V5 } else { Protocol::V311 };
         Checker(Codec {
-            session_expiry: None,
+            persistence: None,
             protocol,
             max_incoming: MAX_PACKET,
         })

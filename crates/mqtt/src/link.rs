@@ -148,6 +148,9 @@ pub(crate) struct Link {
     pub(crate) acks: Queue<PendingAck>,
     /// The flag Session Present of the latest CONNACK.
     pub(crate) is_resumed: AtomicBool,
+    pub(crate) sent_acks: AtomicU64,
+    /// The latest session uses MQTT 5.
+    pub(crate) is_v5: AtomicBool,
     /// The answer to a ping is overdue.
     pub(crate) is_silent: AtomicBool,
     pub(crate) wanted: Subscriptions,
@@ -180,6 +183,8 @@ impl Link {
             background: Queue::new(options.outbound_queue, options.outbound_bytes),
             acks: Queue::new(usize::MAX, usize::MAX),
             is_resumed: AtomicBool::new(false),
+            sent_acks: AtomicU64::new(0),
+            is_v5: AtomicBool::new(false),
             is_silent: AtomicBool::new(false),
             wanted: Subscriptions::default(),
             inbound: Queue::new(options.inbound_queue, options.inbound_bytes),

@@ -7,14 +7,12 @@
 //! them. When the inbound queue is full, messages are therefore discarded unacknowledged, and left to the next connection.
 
 use std::collections::HashSet;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::codec::Protocol;
 use crate::link::{Event, Link};
 use crate::queue::Weight;
-
-/// How many messages the broker may send ahead of our PUBACKs (MQTT 5). It is also Mosquitto's default for 3.1.1.
-pub(crate) const WINDOW: u16 = 20;
 
 /// The settings of a persistent session. See [`Options::persistence`](crate::Options::persistence).
 #[derive(Clone, Copy, Debug)]
@@ -23,11 +21,32 @@ pub struct Persistence {
     pub expiry: Duration,
     /// A larger message is reported as [`Event::Oversized`]. The broker is not told, since it would drop it silently.
     pub max_incoming: usize,
+    /// How many messages the broker may send ahead of our PUBACKs. With MQTT 3.1.1 the broker decides.
+    pub window: u16,
+    /// Whether messages keep the RETAIN flag of their publisher (MQTT 5).
+    pub retain_as_published: bool,
+}
+
+impl Persistence {
+    /// Returns the settings with a window of 256 messages.
+    pub const fn new(expiry: Duration, max_incoming: usize) -> Persistence {
+        Persistence {
+            expiry,
+            max_incoming,
+            window: 256,
+            retain_as_published: false,
+        }
+    }
+
+    pub(crate) fn expiry_secs(self) -> u32 {
+        u32::try_from(self.expiry.as_secs()).unwrap_or(u32::MAX)
+    }
 }
 
 /// A PUBACK that the caller has asked for.
 pub(crate) struct PendingAck {
-    pub(crate) packet_id: u16,
+    /// `None` only marks a position, for [`Publisher::settled`](crate::Publisher::settled).
+    pub(crate) packet_id: Option<u16>,
     /// How many publishes the broker must have accepted first.
     pub(crate) after: u64,
 }
@@ -76,8 +95,11 @@ impl Persistent {
         let accepted = self.failed.map_or(answered, |first| first.min(answered));
         let mut due = Vec::new();
         while let Some(ack) = link.acks.pop_if(|ack| ack.after <= accepted) {
-            self.unacknowledged.remove(&ack.packet_id);
-            due.push(ack.packet_id);
+            if let Some(packet_id) = ack.packet_id {
+                self.unacknowledged.remove(&packet_id);
+                link.sent_acks.fetch_add(1, Ordering::Relaxed);
+                due.push(packet_id);
+            }
         }
         due
     }

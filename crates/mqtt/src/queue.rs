@@ -100,6 +100,10 @@ impl<T: Weight> Queue<T> {
         (state.items.len(), state.bytes)
     }
 
+    pub(crate) fn any(&self, matches: impl FnMut(&T) -> bool) -> bool {
+        self.state().items.iter().any(matches)
+    }
+
     pub(crate) fn try_pop(&self) -> Option<T> {
         self.pop_if(|_| true)
     }

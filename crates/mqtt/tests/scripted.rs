@@ -483,10 +483,7 @@ async fn a_queued_message_with_its_publishers_flags_is_an_ordinary_redelivery() 
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let mut options = options(&format!("mqtt://{}", listener.local_addr().unwrap()));
     options.version = Version::V311;
-    options.persistence = Some(mqtt::Persistence {
-        expiry: DEADLINE,
-        max_incoming: 1_024,
-    });
+    options.persistence = Some(mqtt::Persistence::new(DEADLINE, 1_024));
     let mut client = start(options, "client", &[]);
     let (mut socket, _) = listener.accept().await.unwrap();
     read_packet(&mut socket).await;
@@ -512,10 +509,7 @@ async fn persistent_session(
     let mut options = options(&format!("mqtt://{}", listener.local_addr().unwrap()));
     (options.version, options.inbound_queue) = (version, usize::MAX);
     options.keep_alive = 10 * DEADLINE;
-    options.persistence = Some(mqtt::Persistence {
-        expiry: DEADLINE,
-        max_incoming: 1_024,
-    });
+    options.persistence = Some(mqtt::Persistence::new(DEADLINE, 1_024));
     let setup = |_| mqtt::SessionSetup::without_will("client", Vec::new());
     let (publisher, mut events) = mqtt::connect(options, setup).unwrap();
     let (mut socket, _) = listener.accept().await.unwrap();

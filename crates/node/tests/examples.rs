@@ -12,6 +12,7 @@ use crate::common::SOON;
 /// The examples that are programs. `failover_test` is a test, which Cargo runs itself.
 const NAMES: &[&str] = &[
     "blocking",
+    "counter", // In messaging/counter.rs.
     "election",
     "forwarder",
     "lock",

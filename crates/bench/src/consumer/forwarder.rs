@@ -1,15 +1,25 @@
 //! Processes that forward `in` to `out/NAME`, and acknowledge a message once the broker has accepted its copy.
+//!
+//! A *writer* stands for a database: it takes a fixed time for each batch, and then forwards that as one message.
 
+use std::time::Duration;
+
+use raft_over_mqtt::messaging::ConsumeOptions;
 use raft_over_mqtt::{Mqtt, RaftNode};
 use rumqttc::mqttbytes::v5::{Packet, Publish};
 use rumqttc::{AckMode, AsyncClient, Event, MqttOptions, NetworkOptions, PublishOptions, QoS};
 use tokio::sync::mpsc;
 
-/// `kind` is `plain`, or the MQTT version of a consumer.
+const BATCH: usize = 100;
+const COMMIT: Duration = Duration::from_millis(20);
+
+/// `kind` is `plain`, `plain-writer`, `writer`, or the MQTT version of a consumer.
 pub(crate) fn run(kind: &str, port: u16, name: &str) -> ! {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     match kind {
-        "plain" => runtime.block_on(plain(port, format!("out/{name}"))),
+        "plain" => runtime.block_on(plain(port, format!("out/{name}"), 1)),
+        "plain-writer" => runtime.block_on(plain(port, format!("out/{name}"), BATCH)),
+        "writer" => runtime.block_on(writer(port, name)).unwrap(),
         version => runtime.block_on(consumer(port, version, name)).unwrap(),
     }
     std::process::exit(1)
@@ -32,8 +42,25 @@ async fn consumer(port: u16, version: &str, name: &str) -> raft_over_mqtt::Resul
     .await
 }
 
+async fn writer(port: u16, name: &str) -> raft_over_mqtt::Result<()> {
+    let node = RaftNode::elect(format!("mqtt://127.0.0.1:{port}"), name)?
+        .start()
+        .await?;
+    let options = ConsumeOptions::default().batch(BATCH);
+    node.consume_batches("bench", ["in"], options, async |batch, out| {
+        let rows = commit(batch.iter().map(|it| &it.payload[..]).collect()).await;
+        out.publish(format!("out/{name}"), rows).await
+    })
+    .await
+}
+
+async fn commit(rows: Vec<&[u8]>) -> Vec<u8> {
+    tokio::time::sleep(COMMIT).await;
+    rows.concat()
+}
+
 /// Like the consumer, it publishes the next copy without waiting for the acknowledgement of the last.
-async fn plain(port: u16, topic: String) {
+async fn plain(port: u16, topic: String, limit: usize) {
     let (mut options, mut network) = (
         MqttOptions::new("plain", ("127.0.0.1", port)),
         NetworkOptions::new(),
@@ -53,19 +80,28 @@ async fn plain(port: u16, topic: String) {
     let (published, mut to_acknowledge) = mpsc::unbounded_channel();
     let publisher = client.clone();
     tokio::spawn(async move {
-        while let Some(message) = to_publish.recv().await {
+        let mut batch = Vec::new();
+        while to_publish.recv_many(&mut batch, limit).await > 0 {
+            let payload = match limit {
+                1 => batch[0].payload.clone(),
+                _ => commit(batch.iter().map(|it| &it.payload[..]).collect())
+                    .await
+                    .into(),
+            };
             let copy = publisher.publish_tracked(
                 topic.clone(),
-                message.payload.clone(),
+                payload,
                 PublishOptions::new(QoS::AtLeastOnce),
             );
-            let _ = published.send((message, copy.await.unwrap()));
+            let _ = published.send((std::mem::take(&mut batch), copy.await.unwrap()));
         }
     });
     tokio::spawn(async move {
-        while let Some((message, copy)) = to_acknowledge.recv().await {
+        while let Some((batch, copy)) = to_acknowledge.recv().await {
             copy.wait_async().await.unwrap();
-            client.ack(&message).await.unwrap();
+            for message in batch {
+                client.ack(&message).await.unwrap();
+            }
         }
     });
     loop {

@@ -1,4 +1,4 @@
-//! Measures `RaftNode::consume`: its rate beside a plain forwarder, its pause after a kill, and its memory.
+//! Measures `RaftNode::consume`: its rate beside plain clients and over a distant broker, its pause after a kill, and its memory.
 
 pub(crate) mod forwarder;
 
@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use raft_over_mqtt::Mqtt;
 use rustix::process::Signal;
-use testkit::{Broker, PATIENCE, PlainClient, Process, TempDir, Usage};
+use testkit::{Broker, PATIENCE, PlainClient, Process, SlowPath, TempDir, Usage};
 
 use crate::election::events::Site;
 use crate::table::{Table, median, per_second};
@@ -17,10 +17,16 @@ const BACKLOG: usize = 20_000;
 const PAYLOAD: [u8; 256] = [b'x'; 256];
 const SENDERS: usize = 20;
 
+const NEARBY: Duration = Duration::ZERO;
+const DISTANT: Duration = Duration::from_millis(100);
+
 pub(crate) fn run(rounds: usize) -> ExitCode {
     let (mut rates, mut pauses) = (Vec::new(), Vec::new());
+    let (mut batched, mut distant) = (Vec::new(), Vec::new());
     for _ in 0..rounds {
-        rates.push(["5", "plain"].map(|kind| drain(kind, BACKLOG).0));
+        batched.push(["writer", "plain-writer"].map(|kind| drain(kind, BACKLOG, NEARBY).0));
+        distant.push(["5", "plain"].map(|kind| drain(kind, BACKLOG / 2, DISTANT).0));
+        rates.push(["5", "plain"].map(|kind| drain(kind, BACKLOG, NEARBY).0));
         pauses.push([pause(), Site::new(&[]).leader_is_killed(3)].map(|it| it.as_secs_f64()));
     }
     let mut table = Table::new(&["consumer", "reference", "ratio"]);
@@ -38,11 +44,25 @@ pub(crate) fn run(rounds: usize) -> ExitCode {
         &rates,
         per_second,
     ) >= 0.8;
+    holds &= compare(
+        "the same in batches of 100, at 20 ms each",
+        &batched,
+        per_second,
+    ) >= 0.9;
+    compare(
+        "the same one by one, at a round trip of 100 ms",
+        &distant,
+        per_second,
+    );
+    holds &= median(distant.iter().map(|it| it[0]).collect()) >= Some(1_000.0);
     holds &= compare("seconds after a kill, beside the election", &pauses, |it| {
         format!("{it:.2}")
     }) <= 1.2;
     for version in ["5", "3.1.1"] {
-        let peaks = [10 * BACKLOG, BACKLOG].map(|count| drain(version, count).1);
+        let runs = [10 * BACKLOG, BACKLOG].map(|count| drain(version, count, NEARBY));
+        let name = format!("messages a second with ten times the backlog, MQTT {version}");
+        compare(&name, &[runs.map(|it| it.0)], per_second);
+        let peaks = runs.map(|it| it.1);
         let name = format!("peak MiB with ten times the backlog, MQTT {version}");
         holds &= compare(&name, &[peaks], |it| format!("{it:.1}")) <= 1.2;
     }
@@ -51,8 +71,11 @@ pub(crate) fn run(rounds: usize) -> ExitCode {
 }
 
 /// Lets a forwarder work off a backlog. Returns the messages a second, and its peak memory in MiB.
-fn drain(kind: &str, count: usize) -> (f64, f64) {
-    let plant = Plant::new();
+fn drain(kind: &str, count: usize, round_trip: Duration) -> (f64, f64) {
+    let mut plant = Plant::new();
+    if round_trip > NEARBY {
+        plant.port = SlowPath::to(plant.port, round_trip / 2).port();
+    }
     let process = plant.start(kind, "0");
     plant.leader();
     // rumqttc cannot resume the session of an earlier process.
@@ -65,12 +88,16 @@ fn drain(kind: &str, count: usize) -> (f64, f64) {
             .receive(PATIENCE)
             .unwrap_or_else(|| panic!("{kind}: {}", process.log()))
     });
-    let mut arrivals = arrivals.filter(|it| it.payload.len() == PAYLOAD.len());
-    arrivals.next();
-    let begun = Instant::now();
-    arrivals.nth(count - 2);
+    let mut sizes = arrivals
+        .map(|it| it.payload.len() / PAYLOAD.len())
+        .filter(|it| *it > 0);
+    let rest = count - sizes.next().unwrap();
+    let (begun, mut arrived) = (Instant::now(), 0);
+    while arrived < rest {
+        arrived += sizes.next().unwrap();
+    }
     (
-        count as f64 / begun.elapsed().as_secs_f64(),
+        rest as f64 / begun.elapsed().as_secs_f64(),
         Usage::of(process.child.id()).peak_mib,
     )
 }
@@ -92,23 +119,26 @@ fn pause() -> Duration {
 
 struct Plant {
     broker: Broker,
+    /// The port that the forwarders connect to.
+    port: u16,
     home: TempDir,
 }
 
 impl Plant {
     fn new() -> Plant {
         let port = testkit::free_port();
-        let settings = "allow_anonymous true\nset_tcp_nodelay true\nmax_queued_messages 1000000";
+        let settings = "allow_anonymous true\nset_tcp_nodelay true\nmax_queued_messages 1000000\nmax_inflight_messages 256";
         let broker = Broker::mosquitto(port, &format!("listener {port} 127.0.0.1\n{settings}\n"));
         Plant {
             broker,
+            port,
             home: testkit::temp_dir(),
         }
     }
 
     fn start(&self, kind: &str, name: &str) -> Process {
         let mut command = Command::new(std::env::current_exe().unwrap());
-        command.args(["forwarder", kind, &self.broker.port().to_string(), name]);
+        command.args(["forwarder", kind, &self.port.to_string(), name]);
         command.env("XDG_STATE_HOME", self.home.path());
         Process::start(command, &self.home)
     }

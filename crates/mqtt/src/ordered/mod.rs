@@ -16,8 +16,8 @@ use tokio::time::{Instant, sleep_until};
 pub use self::caller::Caller;
 use self::outbox::Outbox;
 use crate::{
-    Event, Events, MAX_SUBSCRIPTIONS, MQTT_MAX_PACKET, Options, OptionsError, PublishError,
-    Publisher, Qos, SessionSetup,
+    Event, Events, MAX_SUBSCRIPTIONS, MQTT_MAX_PACKET, Options, OptionsError, Properties,
+    PublishError, Publisher, Qos, SessionSetup,
 };
 
 /// A request to publish, subscribe or unsubscribe.
@@ -33,6 +33,8 @@ pub struct Call {
     pub qos: Qos,
     /// Whether the broker retains a publish.
     pub retain: bool,
+    /// The properties of a publish.
+    pub properties: Properties,
 }
 
 /// The operation of a [`Call`].

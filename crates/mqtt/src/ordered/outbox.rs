@@ -146,10 +146,10 @@ impl Outbox {
         let (topic, qos, retain) = (call.topic.as_str(), call.qos, call.retain);
         let sent = match qos {
             Qos::AtMostOnce => publisher
-                .publish(topic, payload, qos, retain)
+                .publish_with(topic, payload, qos, retain, call.properties.clone())
                 .map(|()| None),
             Qos::AtLeastOnce => publisher
-                .publish_acknowledged(topic, payload, retain)
+                .publish_acknowledged_with(topic, payload, retain, call.properties.clone())
                 .map(Some),
         };
         match sent {

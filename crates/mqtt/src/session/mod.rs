@@ -130,6 +130,8 @@ pub(crate) struct Session {
     qos_2: HashSet<u16>,
     /// The broker had kept a session for this client id.
     pub(crate) is_resumed: bool,
+    /// The will of a persistent session says that no client is connected, so an orderly end publishes it too.
+    keeps_will: bool,
 }
 
 /// A QoS 1 publish that waits for its PUBACK.
@@ -179,9 +181,7 @@ impl Session {
                 max_incoming: options
                     .persistence
                     .map_or(options.max_packet, |it| it.max_incoming),
-                session_expiry: options
-                    .persistence
-                    .map(|it| u32::try_from(it.expiry.as_secs()).unwrap_or(u32::MAX)),
+                persistence: options.persistence,
             },
             rx: BytesMut::with_capacity(READ_CHUNK),
             tx: BytesMut::new(),
@@ -206,6 +206,7 @@ impl Session {
             persistent: None,
             qos_2: HashSet::new(),
             is_resumed: false,
+            keeps_will: options.persistence.is_some() && setup.will.is_some(),
         };
         progress.doing = WAITING_FOR_CONNACK;
         let accepted = session.handshake(attempt, setup).await?;
@@ -227,6 +228,10 @@ impl Session {
     /// Ends the session. Subscriptions that the broker has not answered are no longer wanted.
     pub(crate) fn end(self, link: &Link) {
         self.asked.end(&link.wanted);
+    }
+
+    pub(crate) fn is_v5(&self) -> bool {
+        self.codec.protocol == Protocol::V5
     }
 
     /// Whether what is published to be retained goes out so.
@@ -283,8 +288,8 @@ impl Session {
         self.max_in_flight = usize::from(accepted.receive_maximum).min(MAX_IN_FLIGHT);
         self.max_qos = accepted.max_qos;
         self.is_resumed = accepted.session_present;
-        if let Some((granted, asked)) = accepted.session_expiry_secs.zip(self.codec.session_expiry)
-            && granted < asked
+        if let Some((granted, asked)) = accepted.session_expiry_secs.zip(self.codec.persistence)
+            && granted < asked.expiry_secs()
         {
             let expiry = Duration::from_secs(granted.into());
             self.undelivered.push_back(Event::ShorterExpiry(expiry));
@@ -775,7 +780,9 @@ impl Session {
     /// DISCONNECT, then waits for the broker to close: an answer would be lost in a socket closed
     /// too early, and with it the DISCONNECT that keeps the will unsent.
     pub(crate) async fn say_goodbye(&mut self) -> io::Result<()> {
-        self.codec.disconnect(&mut self.tx);
+        if !self.keeps_will {
+            self.codec.disconnect(&mut self.tx);
+        }
         self.write_out().await?;
         self.writer.shutdown().await?;
         loop {

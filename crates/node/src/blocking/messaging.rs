@@ -12,7 +12,7 @@ use crate::blocking::driver::Runtime;
 use crate::blocking::kv::Kv;
 use crate::brokers::connection::Mqtt;
 use crate::error::{Error, Result};
-use crate::messaging::{self, Message, PublishOptions, Qos};
+use crate::messaging::{self, ConsumeOptions, LastWill, Message, Properties, PublishOptions, Qos};
 
 impl RaftNode {
     /// Returns an MQTT client for your own messages, with this node's broker settings.
@@ -31,11 +31,41 @@ impl RaftNode {
         &self,
         name: &str,
         filters: impl IntoIterator<Item = impl Into<String>>,
+        handler: impl FnMut(Message, Output) -> std::result::Result<(), E>,
+    ) -> std::result::Result<(), E> {
+        self.consume_with(name, filters, ConsumeOptions::default(), handler)
+    }
+
+    /// Like [`consume`](Self::consume), with [options](ConsumeOptions).
+    pub fn consume_with<E: From<Error> + Display>(
+        &self,
+        name: &str,
+        filters: impl IntoIterator<Item = impl Into<String>>,
+        options: ConsumeOptions,
         mut handler: impl FnMut(Message, Output) -> std::result::Result<(), E>,
     ) -> std::result::Result<(), E> {
         let runtime = &self.driver.runtime;
         let handler = async |message, out| handler(message, Output(out, Arc::clone(runtime)));
-        self.block_on(self.as_async().consume(name, filters, handler))
+        self.block_on(
+            self.as_async()
+                .consume_with(name, filters, options, handler),
+        )
+    }
+
+    /// Calls `handler` on this thread for each batch, like the async [`consume_batches`](crate::RaftNode::consume_batches).
+    pub fn consume_batches<E: From<Error> + Display>(
+        &self,
+        name: &str,
+        filters: impl IntoIterator<Item = impl Into<String>>,
+        options: ConsumeOptions,
+        mut handler: impl FnMut(Vec<Message>, Output) -> std::result::Result<(), E>,
+    ) -> std::result::Result<(), E> {
+        let runtime = &self.driver.runtime;
+        let handler = async |batch, out| handler(batch, Output(out, Arc::clone(runtime)));
+        self.block_on(
+            self.as_async()
+                .consume_batches(name, filters, options, handler),
+        )
     }
 
     /// Judges the cluster and its consumers, like the async [`health`](crate::RaftNode::health).
@@ -75,6 +105,25 @@ impl Messaging {
             .block_on(self.0.publish_with(topic, payload, options))
     }
 
+    /// Like [`publish_with`](Self::publish_with), with the properties of MQTT 5.
+    pub fn publish_with_properties(
+        &self,
+        topic: impl AsRef<str>,
+        payload: impl AsRef<[u8]>,
+        options: PublishOptions,
+        properties: Properties,
+    ) -> Result<()> {
+        self.1.block_on(
+            self.0
+                .publish_with_properties(topic, payload, options, properties),
+        )
+    }
+
+    /// Publishes on the response topic of `request`, with its correlation data.
+    pub fn reply(&self, request: &Message, payload: impl AsRef<[u8]>) -> Result<()> {
+        self.1.block_on(self.0.reply(request, payload))
+    }
+
     /// Subscribes to a topic filter with QoS 1, and waits until the broker has confirmed that.
     pub fn subscribe(&self, filter: impl AsRef<str>) -> Result<Subscription> {
         self.subscribe_with(filter, Qos::AtLeastOnce)
@@ -84,6 +133,11 @@ impl Messaging {
     pub fn subscribe_with(&self, filter: impl AsRef<str>, qos: Qos) -> Result<Subscription> {
         let subscription = self.1.block_on(self.0.subscribe_with(filter, qos))?;
         Ok(Subscription(subscription, Arc::clone(&self.1)))
+    }
+
+    /// Sets the message that the broker publishes if this process dies or is cut off.
+    pub fn set_will(&self, will: LastWill) -> Result<()> {
+        self.1.block_on(self.0.set_will(will))
     }
 
     /// Sends what is queued, disconnects, and ends all subscriptions.
@@ -139,6 +193,25 @@ impl Output {
     ) -> Result<()> {
         self.1
             .block_on(self.0.publish_with(topic, payload, options))
+    }
+
+    /// Like [`publish_with`](Self::publish_with), with the properties of MQTT 5.
+    pub fn publish_with_properties(
+        &self,
+        topic: impl AsRef<str>,
+        payload: impl AsRef<[u8]>,
+        options: PublishOptions,
+        properties: Properties,
+    ) -> Result<()> {
+        self.1.block_on(
+            self.0
+                .publish_with_properties(topic, payload, options, properties),
+        )
+    }
+
+    /// Publishes on the response topic of `request`, with its correlation data.
+    pub fn reply(&self, request: &Message, payload: impl AsRef<[u8]>) -> Result<()> {
+        self.1.block_on(self.0.reply(request, payload))
     }
 
     /// Returns whether the consumer still has its connection and the lead. Check it between the steps of long work.

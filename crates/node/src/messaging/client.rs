@@ -10,7 +10,7 @@ use tokio::sync::watch;
 
 use super::connection::{Closing, Connection};
 use super::message::check_characters;
-use super::{Endpoint, PublishOptions, Subscription, filter};
+use super::{Endpoint, LastWill, Message, Properties, PublishOptions, Subscription, filter};
 use crate::brokers::connection::Mqtt;
 use crate::error::{Error, Result};
 use crate::handle::shared::lock;
@@ -26,9 +26,10 @@ pub struct Messaging(Arc<Inner>);
 
 struct Inner {
     endpoint: Arc<Endpoint>,
-    pool: Mutex<Pool>,
     /// The task of each connection holds a receiver.
     closing: watch::Sender<Option<Closing>>,
+    /// Dropped after `closing`, so that a will is published and not withdrawn.
+    pool: Mutex<Pool>,
 }
 
 /// Brokers differ in how many copies of a message they send for overlapping filters, and would repeat retained
@@ -37,6 +38,8 @@ struct Inner {
 struct Pool {
     main: Option<Arc<Connection>>,
     extra: Vec<Weak<Connection>>,
+    /// Dropping this withdraws the Last Will.
+    will: Option<watch::Sender<()>>,
 }
 
 impl Mqtt {
@@ -80,6 +83,32 @@ impl Messaging {
         payload: impl AsRef<[u8]>,
         options: PublishOptions,
     ) -> Result<()> {
+        self.publish_with_properties(topic, payload, options, Properties::default())
+            .await
+    }
+
+    /// Publishes on the response topic of `request`, with its correlation data.
+    ///
+    /// # Errors
+    /// Fails like [`publish`](Self::publish), and if the request has no response topic.
+    pub async fn reply(&self, request: &Message, payload: impl AsRef<[u8]>) -> Result<()> {
+        let (topic, properties) = request.reply_address()?;
+        self.publish_with_properties(topic, payload, PublishOptions::default(), properties)
+            .await
+    }
+
+    /// Like [`publish_with`](Self::publish_with), with the properties of MQTT 5.
+    ///
+    /// # Errors
+    /// Fails like [`publish`](Self::publish).
+    pub async fn publish_with_properties(
+        &self,
+        topic: impl AsRef<str>,
+        payload: impl AsRef<[u8]>,
+        options: PublishOptions,
+        properties: Properties,
+    ) -> Result<()> {
+        properties.texts().try_for_each(check_characters)?;
         check_characters(topic.as_ref())?;
         if self.0.closing.borrow().is_some() {
             return Err(Error::Closed);
@@ -90,6 +119,7 @@ impl Messaging {
             payload: Bytes::copy_from_slice(payload.as_ref()),
             qos: options.qos,
             retain: options.retain,
+            properties,
         };
         self.main().call(call).await
     }
@@ -113,6 +143,20 @@ impl Messaging {
         let subscription = self.add_route(filter.as_ref());
         subscription.request(qos).await?;
         Ok(subscription)
+    }
+
+    /// Sets the message that the broker publishes if this process dies or is cut off, and waits until the broker has it.
+    ///
+    /// The will has a connection of its own, and is set again after each outage. It replaces an earlier one.
+    ///
+    /// # Errors
+    /// Fails if the topic is invalid, if the broker refuses the will or the login, or if the client is closed.
+    pub async fn set_will(&self, will: LastWill) -> Result<()> {
+        let keeper = will
+            .register(&self.0.endpoint, self.0.closing.subscribe())
+            .await?;
+        lock(&self.0.pool).will = Some(keeper);
+        Ok(())
     }
 
     /// Sends what is queued, disconnects, and ends all subscriptions. A node or client does this when it stops.

@@ -1,7 +1,8 @@
 //! A consumer that fails over.
 //!
 //! All nodes share one persistent MQTT session for each consumer, and only the leader connects to it. The broker keeps
-//! the messages meanwhile, and repeats those that were not acknowledged. `inbox.rs` manages that connection.
+//! the messages meanwhile, and repeats those that were not acknowledged. `inbox.rs` manages that connection,
+//! `window.rs` its unacknowledged messages, and `handling.rs` calls the handler.
 
 use std::collections::HashMap;
 use std::fmt::Display;
@@ -9,19 +10,16 @@ use std::sync::{Arc, Mutex};
 
 use replica::{Action, ConsumerProgress, KeyRange, Step, Transaction};
 
-use super::inbox::Inbox;
 use super::traits::BrokerTraits;
-use super::{ConsumeOptions, Endpoint, Message, MessagingError, Output, filter};
+use super::{ConsumeOptions, Endpoint, Message, MessagingError, Output, exact, filter, handling};
 use crate::brokers::setup::{checked, plain_session};
 use crate::clock;
-use crate::error::{Error, Result};
-use crate::handle::lead::unless_closed;
+use crate::error::{Error, ErrorKind, Result};
 use crate::handle::node::RaftNode;
 use crate::handle::shared::lock;
-use crate::handle::worker::Worker;
 
-/// How much of a payload the log shows when its handler fails.
-const SHOWN_BYTES: usize = 60;
+/// The most messages in one call of `consume_batches`, unless the options say otherwise.
+const DEFAULT_BATCH: usize = 100;
 
 impl RaftNode {
     /// Calls `handler` for each message that matches `filters`, whenever this node is the leader.
@@ -84,56 +82,53 @@ impl RaftNode {
         name: &str,
         filters: impl IntoIterator<Item = impl Into<String>>,
         options: ConsumeOptions,
-        mut handler: impl AsyncFnMut(Message, Output) -> std::result::Result<(), E>,
+        handler: impl AsyncFnMut(Message, Output) -> std::result::Result<(), E>,
     ) -> std::result::Result<(), E>
     where
         E: From<Error> + Display,
     {
-        let filters = checked_filters(filters.into_iter().map(Into::into).collect())?;
-        let consumer = Consumer::new(self, name, filters)?;
-        let worker = Worker::consuming(self, name, &consumer.filters).await;
-        let worker = worker.ok_or_else(|| consumer.already_running())?;
-        let mut inbox = Inbox::new(&consumer);
-        while let Some(leadership) = unless_closed(self.leadership().await)?.map(Arc::new) {
-            let handling = async {
-                while let Some((message, out)) = inbox.next(&leadership).await? {
-                    let mut handled = Handled(&consumer, Some(message.clone()));
-                    consumer.set_step(Step::Handling(clock::now()));
-                    let call = handler(message, out.clone());
-                    let result = match options.timeout {
-                        None => call.await,
-                        Some(limit) => {
-                            tokio::time::timeout(limit, call).await.unwrap_or_else(|_| {
-                                Err(Error::from(MessagingError::HandlerTimedOut(limit)).into())
-                            })
-                        }
-                    };
-                    match result {
-                        Err(error) if !out.is_active() => {
-                            consumer.warn(&format!(
-                                "the handler failed after it was interrupted: {error}"
-                            ));
-                            continue;
-                        }
-                        _ if !out.is_active() => continue,
-                        Ok(()) => inbox.acknowledge(),
-                        Err(error) => {
-                            handled.report(&error);
-                            return Err(error);
-                        }
-                    }
-                    handled.1 = None;
-                    consumer.on_handled();
-                }
-                Ok(())
-            };
-            let done = worker
-                .attempt(&leadership, || handling, |done| done.is_err())
-                .await;
-            inbox.finish().await;
-            done.transpose()?;
+        if options.batch.is_some() {
+            return Err(invalid(
+                "this handler takes one message at a time: call `consume_batches` for a batch",
+            )
+            .into());
         }
-        Ok(())
+        let filters = checked_filters(filters.into_iter().map(Into::into).collect())?;
+        let consumer = Consumer::new(self, name, filters, options)?;
+        handling::run(consumer, |mut batch| batch.remove(0), handler).await
+    }
+
+    /// Like [`consume_with`](Self::consume_with), but passes all waiting messages to one call, up to
+    /// [a limit](ConsumeOptions::batch). They are acknowledged together. A batch is never empty, and does not wait to fill up.
+    ///
+    /// ```no_run
+    /// # use raft_over_mqtt::messaging::ConsumeOptions;
+    /// # async fn example(node: raft_over_mqtt::RaftNode) -> raft_over_mqtt::Result<()> {
+    /// let options = ConsumeOptions::default().exactly_once(true);
+    /// node.consume_batches("meter", ["pulses"], options, async |pulses, out| {
+    ///     out.kv().add("total", pulses.len() as i64).await?;
+    ///     Ok(())
+    /// })
+    /// .await
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// Fails like [`consume`](Self::consume).
+    pub async fn consume_batches<E>(
+        &self,
+        name: &str,
+        filters: impl IntoIterator<Item = impl Into<String>>,
+        mut options: ConsumeOptions,
+        handler: impl AsyncFnMut(Vec<Message>, Output) -> std::result::Result<(), E>,
+    ) -> std::result::Result<(), E>
+    where
+        E: From<Error> + Display,
+    {
+        options.batch.get_or_insert(DEFAULT_BATCH);
+        let filters = checked_filters(filters.into_iter().map(Into::into).collect())?;
+        let consumer = Consumer::new(self, name, filters, options)?;
+        handling::run(consumer, |batch| batch, handler).await
     }
 
     /// Deletes a consumer's session from the broker, **with all messages that it has not handled**.
@@ -143,7 +138,7 @@ impl RaftNode {
     /// # Errors
     /// Fails if the consumer runs on this node, or if the broker or the leader does not answer.
     pub async fn remove_consumer(&self, name: &str) -> Result<()> {
-        let consumer = Consumer::new(self, name, Vec::new())?;
+        let consumer = Consumer::new(self, name, Vec::new(), ConsumeOptions::default())?;
         if self.shared().work().history.runs(name) {
             return Err(consumer.already_running());
         }
@@ -155,7 +150,8 @@ impl RaftNode {
         self.kv()
             .transact(Transaction::of(keys.map(Action::Delete)))
             .await?;
-        consumer.swap_retained_record(String::new()).await;
+        let clear = |suffix| consumer.swap_retained(consumer.topic(suffix), Some(String::new()));
+        tokio::join!(clear(""), clear(exact::STAMP));
         let (id, timeout) = (consumer.client_id(), self.kv().timeout());
         let options = self.messaging().endpoint().options().await?;
         // A clean session replaces the persistent one, and ends with its connection.
@@ -175,7 +171,8 @@ impl RaftNode {
 /// A consumer's names at the broker and in the cluster, its log, and its row in the node's table of work.
 pub(super) struct Consumer {
     pub(super) node: RaftNode,
-    name: String,
+    pub(super) name: String,
+    pub(super) options: ConsumeOptions,
     pub(super) filters: Vec<String>,
     pub(super) endpoint: Arc<Endpoint>,
     /// The node's topic for itself. Every access list allows it, and nodes ignore empty messages there.
@@ -185,7 +182,13 @@ pub(super) struct Consumer {
 }
 
 impl Consumer {
-    fn new(node: &RaftNode, name: &str, filters: Vec<String>) -> Result<Consumer> {
+    fn new(
+        node: &RaftNode,
+        name: &str,
+        filters: Vec<String>,
+        options: ConsumeOptions,
+    ) -> Result<Consumer> {
+        options.check()?;
         let name = checked("consumer", name)?.to_string();
         if node.messaging().endpoint().broker_count() != 1 {
             return Err(invalid(
@@ -196,13 +199,14 @@ impl Consumer {
             node: node.clone(),
             name,
             filters,
+            options,
             endpoint: Arc::clone(node.messaging().endpoint()),
             own_topic: format!("{}/rpc/{1}/{1}", node.topic_root(), node.name()),
             warnings: Mutex::default(),
         })
     }
 
-    fn already_running(&self) -> Error {
+    pub(super) fn already_running(&self) -> Error {
         invalid(&format!(
             "the consumer {:?} is already running on this node",
             self.name
@@ -211,6 +215,49 @@ impl Consumer {
 
     pub(super) fn matches(&self, topic: &str) -> bool {
         self.filters.iter().any(|it| filter::matches(it, topic))
+    }
+
+    /// Whether a message comes from the cluster or from this consumer itself, and only matches a wildcard such as `#`.
+    pub(super) fn is_own_traffic(&self, topic: &str) -> bool {
+        let root = self.node.topic_root();
+        let is_below_root = |it: &str| {
+            it.strip_prefix(root)
+                .is_some_and(|rest| rest.starts_with('/'))
+        };
+        let is_asked_for = || {
+            self.filters
+                .iter()
+                .any(|it| is_below_root(it) && filter::matches(it, topic))
+                && topic != self.topic(exact::STAMP)
+        };
+        is_below_root(topic) && !is_asked_for() || self.options.own_topics().any(|it| it == topic)
+    }
+
+    /// Turns an error that the next connection may not have into `None`, and gives up this connection.
+    pub(super) fn unless_interrupted<T>(
+        &self,
+        result: Result<T>,
+        out: &Output,
+    ) -> Result<Option<T>> {
+        match result {
+            Err(error)
+                if !matches!(
+                    error.kind(),
+                    ErrorKind::Invalid | ErrorKind::TooLarge | ErrorKind::Full | ErrorKind::Refused
+                ) || !out.is_active() =>
+            {
+                if out.is_active()
+                    && !matches!(error, Error::Messaging(MessagingError::Interrupted))
+                {
+                    self.warn_rarely("keys", || {
+                        format!("cannot use the cluster's keys: {error}; reconnecting")
+                    });
+                }
+                out.interrupt();
+                Ok(None)
+            }
+            result => result.map(Some),
+        }
     }
 
     pub(super) fn traits(&self) -> &BrokerTraits {
@@ -225,14 +272,14 @@ impl Consumer {
         self.update(|it| (it.step, it.is_broker_unfit) = (step, self.traits().is_unfit()));
     }
 
-    fn on_handled(&self) {
+    pub(super) fn on_handled(&self, count: usize) {
         self.update(|it| {
             (it.step, it.handled_at) = (Step::Waiting, Some(clock::now()));
-            it.handled += 1;
+            it.handled += count as u64;
         });
     }
 
-    /// Lets a node go first that may reach the session.
+    /// Lets another node go first for a while.
     pub(super) fn back_off(&self) {
         self.node
             .shared()
@@ -278,40 +325,6 @@ impl Consumer {
             self.warn(&text());
         } else if count == 10_u64.pow(count.ilog10()) {
             self.warn(&format!("{} ({count} times so far)", text()));
-        }
-    }
-}
-
-/// Names a message in the log unless its handler succeeds.
-struct Handled<'a>(&'a Consumer, Option<Message>);
-
-impl Handled<'_> {
-    fn report(&mut self, error: &dyn Display) {
-        if let Some(message) = self.take_description() {
-            self.0.warn(&format!(
-                "the handler failed on {message}: {error}. The next leader gets it again; to skip such a message, let the handler succeed"
-            ));
-        }
-    }
-
-    fn take_description(&mut self) -> Option<String> {
-        let Message { topic, payload, .. } = self.1.take()?;
-        let start = String::from_utf8_lossy(&payload[..payload.len().min(SHOWN_BYTES)]);
-        Some(format!(
-            "the message on {topic:?} ({} bytes, starting with {start:?})",
-            payload.len()
-        ))
-    }
-}
-
-impl Drop for Handled<'_> {
-    fn drop(&mut self) {
-        if std::thread::panicking() {
-            self.report(&"it panicked");
-        } else if let Some(Message { topic, .. }) = &self.1 {
-            self.0.warn(&format!(
-                "the handler was interrupted, so the message on {topic:?} will be delivered again"
-            ));
         }
     }
 }

@@ -19,20 +19,22 @@ use tokio::runtime::Handle;
 use tokio::time::{sleep, timeout};
 
 use super::consumer::Consumer;
+use super::dead_letter::StoredAttempts;
+use super::exact::Exact;
 use super::loss_watch::LossWatch;
 use super::message::call_error;
 use super::recorded_filters::RecordedFilters;
 use super::time_slice::TimeSlice;
 use super::traits::BrokerTraits;
-use super::{BUFFER_BYTES, Message, MessagingError, Output};
+use super::window::Window;
+use super::{
+    BUFFER_BYTES, ConsumeOptions, LastWill, Message, MessagingError, Output, PublishOptions,
+};
 use crate::boxed::Boxed;
 use crate::error::{Error, Result};
 use crate::handle::leadership::{FINISH_TIMEOUT, Leadership};
 
-const PERSISTENCE: Persistence = Persistence {
-    expiry: Duration::from_secs(7 * 24 * 3600),
-    max_incoming: 16 << 20,
-};
+const PERSISTENCE: Persistence = Persistence::new(Duration::from_secs(7 * 24 * 3600), 16 << 20);
 
 /// How many publishes a handler may be ahead of the connection.
 const MAX_QUEUED: usize = 64;
@@ -52,27 +54,31 @@ const CONNECT_LIMIT: Duration = Duration::from_secs(8);
 const CONNECT_COMMITS: u32 = 10;
 
 /// How many messages may wait. It is well below the number of packet ids, so that no two of them share one.
-const MAX_WAITING: usize = 1 << 15;
+const MAX_WAITING: usize = 1 << 14;
 
 pub(super) struct Inbox<'a> {
     consumer: &'a Consumer,
     recorded: RecordedFilters,
     losses: LossWatch<'a>,
     connection: Option<Connection>,
-    /// The packet id of the message that is being handled.
-    current: Option<u16>,
+    /// Why the broker refused a publish of the last connection.
+    refusal: Option<String>,
+    /// Whether the handler has had the retained messages under this leadership.
+    has_begun: bool,
     hang_ups: u32,
     slice: TimeSlice,
 }
 
 struct Connection {
     events: Events,
-    out: Output,
+    window: Window,
     leadership: Arc<Leadership>,
     /// How many filters the broker has granted.
     granted: usize,
     /// Whether any message has come that needs an acknowledgement.
     awaits_ack: bool,
+    /// No further message follows on this connection.
+    has_overflowed: bool,
 }
 
 impl<'a> Inbox<'a> {
@@ -82,34 +88,31 @@ impl<'a> Inbox<'a> {
             recorded: RecordedFilters::default(),
             losses: LossWatch::new(consumer),
             connection: None,
-            current: None,
+            refusal: None,
+            has_begun: false,
             hang_ups: 0,
             slice: TimeSlice::new(),
         }
     }
 
-    /// Returns the next message to handle, or `None` once the lead is being handed over.
+    /// Waits for messages to handle. Returns `None` once the lead is being handed over.
     pub(super) async fn next(
         &mut self,
         leadership: &Arc<Leadership>,
-    ) -> Result<Option<(Message, Output)>> {
+    ) -> Result<Option<&mut Window>> {
         if leadership.is_stop_requested() {
             return Ok(None);
         }
         tokio::select! {
             biased;
-            received = self.receive(leadership) => received.map(|it| (!leadership.is_stop_requested()).then_some(it)),
-            () = leadership.stop_requested() => Ok(None),
+            received = self.receive(leadership) => received?,
+            () = leadership.stop_requested() => {}
         }
-    }
-
-    /// Acknowledges the last message, unless one of its publishes may have been left out.
-    pub(super) fn acknowledge(&mut self) {
-        if let Some((packet_id, connection)) = self.current.take().zip(self.connection.as_ref())
-            && connection.out.is_active()
-        {
-            connection.out.publisher().acknowledge(packet_id);
-        }
+        let connection = self
+            .connection
+            .as_mut()
+            .filter(|_| !leadership.is_stop_requested());
+        Ok(connection.map(|it| &mut it.window))
     }
 
     /// Ends this leader's turn.
@@ -121,9 +124,12 @@ impl<'a> Inbox<'a> {
                 self.losses
                     .on_message(&next.topic, next.packet_id, next.duplicate);
             }
-            self.losses.report(|| self.consumer.node.kv(), false).await;
+            self.losses
+                .report(|| connection.window.out.kv(), false)
+                .await;
         }
         self.losses.on_lead_ended();
+        self.has_begun = false;
         self.close().await;
     }
 
@@ -135,7 +141,8 @@ impl<'a> Inbox<'a> {
         }
     }
 
-    async fn receive(&mut self, leadership: &Arc<Leadership>) -> Result<(Message, Output)> {
+    /// Fills the window with the messages that are waiting, and waits if there are none.
+    async fn receive(&mut self, leadership: &Arc<Leadership>) -> Result<()> {
         loop {
             poll_fn(|cx| self.slice.poll_proceed(cx)).await;
             let Some(connection) = &mut self.connection else {
@@ -146,30 +153,48 @@ impl<'a> Inbox<'a> {
                 });
                 continue;
             };
-            let out = connection.out.clone();
+            let out = connection.window.out.clone();
             // After a disconnect, the remaining events say why.
             if out.publisher().epoch().is_some() && !out.is_active() {
                 self.connection = None;
                 continue;
             }
-            let Some(event) = connection.next_event(self.consumer).await? else {
+            let event = if out.is_active() && !connection.window.is_empty() {
+                let has_room = !connection.window.is_full(self.consumer.options.limit());
+                match has_room.then(|| connection.events.try_next()).flatten() {
+                    None => return Ok(()),
+                    event => event,
+                }
+            } else if connection.has_overflowed && out.is_active() {
+                self.close().await;
+                continue;
+            } else {
+                self.has_begun |= out.is_active();
+                connection.next_event(self.consumer).await?
+            };
+            let Some(event) = event else {
                 self.losses.on_pause(out.publisher());
-                self.losses.report(|| self.consumer.node.kv(), false).await;
+                self.losses.report(|| out.kv(), false).await;
                 continue;
             };
             match event {
                 Event::Message(message) if out.is_active() => {
-                    self.current = message.packet_id;
-                    connection.awaits_ack |= message.packet_id.is_some();
-                    self.losses
-                        .on_message(&message.topic, message.packet_id, message.duplicate);
-                    let is_wanted = self.is_wanted(&message, &out).await;
-                    self.losses.report(|| self.consumer.node.kv(), true).await;
-                    match is_wanted {
-                        true => return Ok((Message::new(message), out)),
-                        false => self.acknowledge(),
-                    }
+                    self.on_message(message, &out).await?
                 }
+                Event::Oversized {
+                    topic,
+                    size,
+                    packet_id,
+                } if out.is_active() => {
+                    let max = PERSISTENCE.max_incoming >> 20;
+                    self.consumer.warn(&format!(
+                        "skipped a message of {size} bytes on {topic:?}: the limit is {max} MiB"
+                    ));
+                    self.losses.on_message(&topic, packet_id, true);
+                    self.losses.add(1);
+                    connection.window.skip(packet_id);
+                }
+                Event::Overflowed => connection.has_overflowed = true,
                 // Any further subscription is that of the marker.
                 Event::SubscribeRefused { .. }
                     if connection.granted == self.consumer.filters.len() => {}
@@ -182,17 +207,45 @@ impl<'a> Inbox<'a> {
                         Box::pin(self.on_subscribed(&out)).await;
                     }
                 }
-                event => self.on_event(event).await?,
+                event => self.on_event(event)?,
             }
         }
     }
 
+    async fn on_message(&mut self, message: Incoming, out: &Output) -> Result<()> {
+        let packet_id = message.packet_id;
+        self.losses
+            .on_message(&message.topic, packet_id, message.duplicate);
+        let is_wanted = self.is_wanted(&message, out).await;
+        self.losses.report(|| out.kv(), true).await;
+        let Some(Connection {
+            window, awaits_ack, ..
+        }) = &mut self.connection
+        else {
+            return Ok(());
+        };
+        *awaits_ack |= packet_id.is_some();
+        self.consumer
+            .unless_interrupted(window.expire_receipt(self.consumer, packet_id).await, out)?;
+        match is_wanted {
+            true => window.push(Message::new(message), packet_id),
+            false => window.skip(packet_id),
+        }
+        Ok(())
+    }
+
     fn connect<'b>(&'b mut self, leadership: &'b Arc<Leadership>) -> Boxed<'b, Result<Connection>> {
         Box::pin(async move {
-            sleep(RETRY_PAUSE * ((1 << self.hang_ups) - 1)).await;
+            sleep(RETRY_PAUSE * ((1 << self.hang_ups.min(MAX_HANG_UPS)) - 1)).await;
             tokio::join!(self.recorded.load(self.consumer), self.losses.load());
-            let options = session_options(self.consumer.endpoint.options().await?);
-            let setup = SessionSetup::without_will(self.consumer.client_id(), Vec::new());
+            let options = session_options(
+                self.consumer.endpoint.options().await?,
+                &self.consumer.options,
+            );
+            let setup = match availability(&self.consumer.options) {
+                Some(will) => will.setup(self.consumer.client_id()),
+                None => SessionSetup::without_will(self.consumer.client_id(), Vec::new()),
+            };
             let (publisher, mut events) = mqtt::connect(options, move |_| setup.clone())?;
             loop {
                 match events.next().await.ok_or(Error::Closed)? {
@@ -210,31 +263,74 @@ impl<'a> Inbox<'a> {
                 self.on_new_session();
             }
             self.losses.on_connected(publisher.is_resumed());
+            let out = Output::new(publisher, leadership);
+            let mut window = Window::new(out.clone());
+            if out.is_active() {
+                self.consumer
+                    .unless_interrupted(self.open(&mut window, &events).await, &out)?;
+            }
             let Consumer {
                 endpoint,
                 own_topic,
                 ..
             } = self.consumer;
             tokio::spawn(BrokerTraits::test(Arc::clone(endpoint), own_topic.clone()));
-            let out = Output::new(publisher, leadership);
-            if out.is_active() {
-                let filters = self
-                    .consumer
-                    .filters
-                    .iter()
-                    .map(|it| (it.clone(), Qos::AtLeastOnce));
-                out.publisher()
-                    .subscribe(filters)
-                    .map_err(|error| call_error(error.into(), ""))?;
-            }
             Ok(Connection {
                 events,
-                out,
+                window,
                 leadership: Arc::clone(leadership),
                 granted: 0,
                 awaits_ack: false,
+                has_overflowed: false,
             })
         })
+    }
+
+    /// Subscribes, and does what the options ask for on a new connection.
+    async fn open(&mut self, window: &mut Window, events: &Events) -> Result<()> {
+        let (consumer, out) = (self.consumer, window.out.clone());
+        let (options, publisher) = (&consumer.options, out.publisher());
+        if options.is_exact {
+            window.exact = Some(Exact::resume(consumer, &out, events).await?);
+        }
+        let filters = consumer
+            .filters
+            .iter()
+            .map(|it| (it.clone(), Qos::AtLeastOnce));
+        publisher
+            .subscribe(filters)
+            .map_err(|error| call_error(error.into(), ""))?;
+        if options.dead_letter.is_some() {
+            let stored = window
+                .attempts
+                .insert(StoredAttempts::load(consumer, &out).await?);
+            if let Some((record, refusal)) =
+                stored.attempts.record.as_mut().zip(self.refusal.take())
+            {
+                record.cause = refusal;
+            }
+        }
+        if let Some(will) = availability(options) {
+            // After the SUBACK, so that no message is missed which follows the birth.
+            publisher.flushed_unless_ended().await;
+            will.publish_birth(publisher);
+        }
+        self.has_begun &= publisher.is_resumed();
+        if options.retained && !self.has_begun {
+            // After the SUBACK, so that no update falls between the two.
+            publisher.flushed_unless_ended().await;
+            let retained = consumer
+                .read_retained()
+                .await
+                .ok_or(MessagingError::Interrupted)?;
+            retained.into_iter().for_each(|it| window.push(it, None));
+        }
+        if options.retain_as_published && !publisher.is_v5() {
+            consumer.warn_rarely("retain", || {
+                "it cannot see the publisher's retain flag, which needs MQTT 5".to_owned()
+            });
+        }
+        Ok(())
     }
 
     fn on_new_session(&mut self) {
@@ -255,7 +351,7 @@ impl<'a> Inbox<'a> {
         self.consumer.set_step(Step::Waiting);
         if self.recorded.is_outdated {
             self.learn_dropped_filters(out).await;
-            self.losses.report(|| self.consumer.node.kv(), false).await;
+            self.losses.report(|| out.kv(), false).await;
             self.recorded.replace(self.consumer, out.publisher()).await;
         }
     }
@@ -273,20 +369,14 @@ impl<'a> Inbox<'a> {
     async fn is_wanted(&mut self, message: &Incoming, out: &Output) -> bool {
         let (consumer, topic) = (self.consumer, &message.topic);
         // MQTT 3.1.1 replays these for every SUBSCRIBE.
-        if message.retained {
+        if message.retained && !out.publisher().is_v5() {
             return false;
         }
         let is_matched = consumer.matches(topic);
         if *topic == consumer.own_topic && !is_matched {
             out.publisher().unsubscribe([topic.as_str()]);
         }
-        // A filter such as `#` also matches the cluster's own traffic.
-        let root = consumer.node.topic_root();
-        let is_below_root = |it: &String| {
-            it.strip_prefix(root)
-                .is_some_and(|rest| rest.starts_with('/'))
-        };
-        if is_below_root(topic) && !(is_matched && consumer.filters.iter().any(is_below_root)) {
+        if consumer.is_own_traffic(topic) {
             return false;
         }
         // The handler gets any other topic, since a broker may have its own kinds of filters, or rewrite topics.
@@ -309,24 +399,9 @@ impl<'a> Inbox<'a> {
         true
     }
 
-    async fn on_event(&mut self, event: Event) -> Result<()> {
+    fn on_event(&mut self, event: Event) -> Result<()> {
         let refused = |topic, reason| Err(MessagingError::Refused { topic, reason }.into());
         match event {
-            Event::Oversized {
-                topic,
-                size,
-                packet_id,
-            } => {
-                let max = PERSISTENCE.max_incoming >> 20;
-                self.consumer.warn(&format!(
-                    "skipped a message of {size} bytes on {topic:?}: the limit is {max} MiB"
-                ));
-                self.losses.on_message(&topic, packet_id, true);
-                self.losses.add(1);
-                self.current = packet_id;
-                self.acknowledge();
-            }
-            Event::Overflowed => self.close().await,
             Event::ShorterExpiry(expiry) => self.consumer.warn_rarely("expiry", || format!(
                 "the broker keeps the session for only {expiry:?} without a leader, and then its messages are lost; \
                  raise the broker's maximum session expiry if an outage can take longer"
@@ -348,7 +423,13 @@ impl<'a> Inbox<'a> {
                 });
             }
             Event::PublishRefused { topic, answer } => {
-                return refused(topic.to_string(), answer.to_string());
+                let options = &self.consumer.options;
+                let is_own = options.own_topics().any(|it| **it == *topic) || *topic == self.consumer.topic(super::exact::STAMP);
+                let refused: Result<()> = refused(topic.to_string(), answer.to_string());
+                if options.dead_letter.is_none() || is_own {
+                    return refused;
+                }
+                self.refusal = refused.err().map(|it| it.to_string());
             }
             Event::Disconnected { reason, .. } => return self.on_disconnected(&reason),
             _ => {}
@@ -358,7 +439,7 @@ impl<'a> Inbox<'a> {
 
     fn on_disconnected(&mut self, reason: &DisconnectReason) -> Result<()> {
         let was_stuck = self.connection.take().is_some_and(|it| {
-            let has_acked_nothing = it.awaits_ack && it.out.publisher().sent_acks() == 0;
+            let has_acked_nothing = it.awaits_ack && it.window.out.publisher().sent_acks() == 0;
             it.granted < self.consumer.filters.len() || has_acked_nothing
         });
         let has_hung_up = matches!(
@@ -372,7 +453,13 @@ impl<'a> Inbox<'a> {
         } else {
             1
         };
-        if self.hang_ups > MAX_HANG_UPS {
+        let attempts = self
+            .consumer
+            .options
+            .dead_letter
+            .as_ref()
+            .map_or(0, |(_, attempts)| *attempts);
+        if self.hang_ups.saturating_sub(attempts) > MAX_HANG_UPS {
             return Err(Error::Refused(format!(
                 "{reason}, {MAX_HANG_UPS} times in a row: check that it allows subscriptions to {:?}, and all that the handler publishes",
                 self.consumer.filters
@@ -426,7 +513,7 @@ impl Connection {
         if let Ok(event) = timeout(pause, self.events.next()).await {
             return event.map(Some).ok_or(Error::Closed);
         }
-        if self.out.publisher().is_broker_silent() {
+        if self.window.out.publisher().is_broker_silent() {
             consumer.set_step(Step::Unreachable);
         } else if self.granted == consumer.filters.len() {
             consumer.set_step(Step::Waiting);
@@ -439,13 +526,23 @@ impl Connection {
         tokio::select! {
             biased;
             () = self.leadership.lost() => {}
-            () = self.out.publisher().disconnect_within(FINISH_TIMEOUT) => {}
+            () = self.window.out.publisher().disconnect_within(FINISH_TIMEOUT) => {}
         }
     }
 }
 
-fn session_options(mut options: mqtt::Options) -> mqtt::Options {
-    options.persistence = Some(PERSISTENCE);
+fn availability(options: &ConsumeOptions) -> Option<LastWill> {
+    let retain = PublishOptions::default().retain(true);
+    Some(LastWill::new(options.availability.as_ref()?, "offline", retain).birth("online"))
+}
+
+fn session_options(mut options: mqtt::Options, consumer: &ConsumeOptions) -> mqtt::Options {
+    options.persistence = Some(Persistence {
+        // The next batch arrives while the handler works on this one.
+        window: PERSISTENCE.window.max(2 * consumer.limit() as u16),
+        retain_as_published: consumer.retain_as_published,
+        ..PERSISTENCE
+    });
     options.max_packet = mqtt::MQTT_MAX_PACKET;
     (options.inbound_queue, options.inbound_bytes) = (MAX_WAITING, BUFFER_BYTES);
     options.outbound_queue = MAX_QUEUED;

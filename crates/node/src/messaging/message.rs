@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use mqtt::ordered::CallError;
-use mqtt::{Incoming, PublishError, Qos};
+use mqtt::{Incoming, Properties, PublishError, Qos};
 
 use crate::error::{Error, ErrorKind};
 
@@ -19,16 +19,45 @@ pub struct Message {
     pub payload: Bytes,
     /// The QoS with which it arrived.
     pub qos: Qos,
-    /// Whether the broker had retained it from before the subscription.
+    /// Whether the broker had retained it from before the subscription, or with
+    /// [`retain_as_published`](super::ConsumeOptions::retain_as_published) whether the publisher has set the flag.
     pub retained: bool,
     /// Whether the broker has sent it before, so that this or another node may already have handled it.
     pub redelivered: bool,
+    /// The properties of MQTT 5.
+    pub properties: Properties,
 }
 
 impl Message {
     /// Returns the payload as text, with invalid UTF-8 replaced by `U+FFFD`.
     pub fn text(&self) -> Cow<'_, str> {
         String::from_utf8_lossy(&self.payload)
+    }
+
+    /// Returns the topic and the properties of a reply.
+    pub(super) fn reply_address(&self) -> Result<(&str, Properties), MessagingError> {
+        let Some(topic) = &self.properties.response_topic else {
+            return Err(MessagingError::Invalid(format!(
+                "the message on {:?} has no response topic, which needs MQTT 5 at both ends",
+                self.topic
+            )));
+        };
+        let correlation_data = self.properties.correlation_data.clone();
+        Ok((
+            topic,
+            Properties {
+                correlation_data,
+                ..Properties::default()
+            },
+        ))
+    }
+
+    pub(super) fn checksum(&self) -> u32 {
+        let mut hasher = crc32fast::Hasher::new();
+        hasher.update(self.topic.as_bytes());
+        hasher.update(&[0]);
+        hasher.update(&self.payload);
+        hasher.finalize()
     }
 
     pub(super) fn new(incoming: Incoming) -> Message {
@@ -40,6 +69,7 @@ impl Message {
                 .map_or(Qos::AtMostOnce, |_| Qos::AtLeastOnce),
             retained: incoming.retained,
             redelivered: incoming.duplicate,
+            properties: incoming.properties,
         }
     }
 }
@@ -133,9 +163,21 @@ impl MessagingError {
 pub(super) fn check_characters(topic: &str) -> Result<(), MessagingError> {
     match topic.contains(char::is_control) {
         true => Err(MessagingError::Invalid(format!(
-            "the topic {topic:?} contains a control character"
+            "the topic or property {topic:?} contains a control character"
         ))),
         false => Ok(()),
+    }
+}
+
+pub(super) fn check_topic(topic: &str) -> Result<(), MessagingError> {
+    match mqtt::is_topic_filter(topic) && !topic.contains(['+', '#']) {
+        true => check_characters(topic),
+        false => Err(MessagingError::Invalid(
+            PublishError::InvalidTopic {
+                topic: topic.into(),
+            }
+            .to_string(),
+        )),
     }
 }
 

@@ -30,20 +30,26 @@
 mod client;
 mod connection;
 mod consumer;
+mod dead_letter;
 mod endpoint;
+mod exact;
 mod filter;
+mod handling;
 mod inbox;
 mod loss_watch;
 mod message;
 mod options;
 mod output;
 mod recorded_filters;
+mod retained;
 mod subscription;
 mod time_slice;
 mod traits;
+mod will;
+mod window;
 
 #[doc(inline)]
-pub use mqtt::Qos;
+pub use mqtt::{Properties, Qos};
 #[doc(inline)]
 pub use replica::ConsumerStatus;
 
@@ -53,6 +59,7 @@ pub use self::message::{Message, MessagingError, PublishOptions};
 pub use self::options::ConsumeOptions;
 pub use self::output::Output;
 pub use self::subscription::Subscription;
+pub use self::will::LastWill;
 
 /// How many bytes of messages may wait for one subscription or consumer.
 const BUFFER_BYTES: usize = 32 << 20;

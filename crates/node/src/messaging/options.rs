@@ -2,20 +2,119 @@
 
 use std::time::Duration;
 
-/// The options of [`RaftNode::consume_with`](crate::RaftNode::consume_with). Use the same on every node.
+use super::MessagingError;
+use super::message::check_topic;
+
+/// The largest batch, and the largest whose receipt fits into a transaction.
+const MAX_BATCH: usize = 8_192;
+const MAX_EXACT_BATCH: usize = 1_000;
+
+/// The options of [`RaftNode::consume_with`](crate::RaftNode::consume_with) and
+/// [`RaftNode::consume_batches`](crate::RaftNode::consume_batches). Use the same on every node.
 #[derive(Clone, Debug, Default)]
 #[must_use]
 pub struct ConsumeOptions {
+    pub(super) batch: Option<usize>,
+    pub(super) is_exact: bool,
     pub(super) timeout: Option<Duration>,
+    pub(super) dead_letter: Option<(String, u32)>,
+    pub(super) retained: bool,
+    pub(super) retain_as_published: bool,
+    pub(super) availability: Option<String>,
 }
 
 impl ConsumeOptions {
+    /// Sets the most messages in one call of [`consume_batches`](crate::RaftNode::consume_batches). The default is 100,
+    /// and the maximum 8,192, or 1,000 with [`exactly_once`](Self::exactly_once).
+    ///
+    /// With MQTT 3.1.1 the broker limits a batch too, Mosquitto by `max_inflight_messages`.
+    pub fn batch(mut self, limit: usize) -> ConsumeOptions {
+        self.batch = Some(limit);
+        self
+    }
+
+    /// Applies the handler's writes through [`Output::kv`](super::Output::kv) exactly once for each message.
+    ///
+    /// The writes of one call are committed in one transaction when it has succeeded, together with the identity of its
+    /// messages, which a successor then skips. Until then only the handler sees them, with the revision 0. One call can
+    /// put, delete, add to, or compare and swap 127 keys.
+    ///
+    /// This needs Mosquitto. On other brokers, and after the broker has lost data, the consumer warns and may repeat
+    /// messages, which it marks as redelivered. Publishes and other effects always happen at least once.
+    pub fn exactly_once(mut self, is_on: bool) -> ConsumeOptions {
+        self.is_exact = is_on;
+        self
+    }
+
     /// Limits each call of the handler. A call that takes longer is cancelled and counts as failed.
     ///
     /// By default a handler may wait for ever, and is only reported as stuck after the node's
-    /// [`stall_timeout`](crate::NodeBuilder::stall_timeout).
+    /// [`stall_timeout`](crate::NodeBuilder::stall_timeout). A handler that blocks its thread fails only when it returns.
     pub fn timeout(mut self, timeout: Duration) -> ConsumeOptions {
         self.timeout = Some(timeout);
         self
+    }
+
+    /// Retries a message that fails, and after so many `attempts` publishes it on `topic` and goes on.
+    ///
+    /// Errors, timeouts, refused publishes and crashes all count, on whichever node. The pause between attempts doubles
+    /// from 250 ms to 4 s. The messages of a failed batch are retried one by one.
+    ///
+    /// The dead letter is JSON with `topic`, `payload` or `payload_base64`, `cause`, `attempts`, `consumer` and `node`.
+    pub fn dead_letter(mut self, topic: impl Into<String>, attempts: u32) -> ConsumeOptions {
+        self.dead_letter = Some((topic.into(), attempts));
+        self
+    }
+
+    /// Passes the broker's retained messages to the handler first, each time that the consumer begins on a node.
+    pub fn retained(mut self, is_on: bool) -> ConsumeOptions {
+        self.retained = is_on;
+        self
+    }
+
+    /// Sets [`Message::retained`](super::Message::retained) if the publisher has set that flag. This needs MQTT 5.
+    pub fn retain_as_published(mut self, is_on: bool) -> ConsumeOptions {
+        self.retain_as_published = is_on;
+        self
+    }
+
+    /// Retains `online` on this topic while the consumer runs on some node, and `offline` otherwise.
+    pub fn availability(mut self, topic: impl Into<String>) -> ConsumeOptions {
+        self.availability = Some(topic.into());
+        self
+    }
+
+    pub(super) fn limit(&self) -> usize {
+        self.batch.unwrap_or(1)
+    }
+
+    /// The topics on which the consumer itself publishes.
+    pub(super) fn own_topics(&self) -> impl Iterator<Item = &String> {
+        self.dead_letter
+            .iter()
+            .map(|(topic, _)| topic)
+            .chain(&self.availability)
+    }
+
+    pub(super) fn check(&self) -> Result<(), MessagingError> {
+        let max = if self.is_exact {
+            MAX_EXACT_BATCH
+        } else {
+            MAX_BATCH
+        };
+        let mistake = if !(1..=max).contains(&self.limit()) {
+            format!(
+                "a batch of this consumer has 1 to {max} messages, not {}",
+                self.limit()
+            )
+        } else if self.timeout == Some(Duration::ZERO) {
+            "a consumer's timeout must be longer than zero".to_owned()
+        } else if matches!(self.dead_letter, Some((_, 0))) {
+            "a message needs at least one attempt before it goes to the dead-letter topic"
+                .to_owned()
+        } else {
+            return self.own_topics().try_for_each(|it| check_topic(it));
+        };
+        Err(MessagingError::Invalid(mistake))
     }
 }

@@ -4,20 +4,21 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
-use mqtt::{PublishError, Publisher};
+use mqtt::{Properties, PublishError, Publisher};
 use tokio::sync::Mutex;
 
-use super::message::{MessagingError, PublishOptions, call_error, check_characters};
+use super::message::{Message, MessagingError, PublishOptions, call_error, check_characters};
 use crate::error::Result;
 use crate::handle::leadership::Leadership;
 use crate::state::kv::Kv;
+use crate::state::staged::Staged;
 
 /// Publishes for the handler of [`RaftNode::consume`](crate::RaftNode::consume).
 ///
 /// It uses the consumer's connection, which the broker closes when the next leader connects. A former leader's message
 /// therefore never follows one of its successor.
 #[derive(Clone, Debug)]
-pub struct Output(Arc<Inner>);
+pub struct Output(Arc<Inner>, pub(super) Option<Arc<Staged>>);
 
 #[derive(Debug)]
 struct Inner {
@@ -57,11 +58,43 @@ impl Output {
         payload: impl AsRef<[u8]>,
         options: PublishOptions,
     ) -> Result<()> {
+        self.publish_with_properties(topic, payload, options, Properties::default())
+            .await
+    }
+
+    /// Publishes on the response topic of `request`, with its correlation data.
+    ///
+    /// # Errors
+    /// Fails like [`publish`](Self::publish), and if the request has no response topic.
+    pub async fn reply(&self, request: &Message, payload: impl AsRef<[u8]>) -> Result<()> {
+        let (topic, properties) = request.reply_address()?;
+        self.publish_with_properties(topic, payload, PublishOptions::default(), properties)
+            .await
+    }
+
+    /// Like [`publish_with`](Self::publish_with), with the properties of MQTT 5.
+    ///
+    /// # Errors
+    /// Fails like [`publish`](Self::publish).
+    pub async fn publish_with_properties(
+        &self,
+        topic: impl AsRef<str>,
+        payload: impl AsRef<[u8]>,
+        options: PublishOptions,
+        properties: Properties,
+    ) -> Result<()> {
+        properties.texts().try_for_each(check_characters)?;
         let (topic, payload) = (topic.as_ref(), Bytes::copy_from_slice(payload.as_ref()));
         check_characters(topic)?;
         let (publisher, _turn) = (self.publisher(), self.0.turn.lock().await);
         while self.is_active() {
-            match publisher.publish(topic, payload.clone(), options.qos, options.retain) {
+            match publisher.publish_with(
+                topic,
+                payload.clone(),
+                options.qos,
+                options.retain,
+                properties.clone(),
+            ) {
                 Err(PublishError::Full) => publisher.room().await,
                 Err(PublishError::Disconnected) => break,
                 done => return done.map_err(|error| call_error(error.into(), topic)),
@@ -76,19 +109,31 @@ impl Output {
     }
 
     /// Returns the cluster's keys. Writes are [refused once this leadership is over](Leadership::kv).
+    ///
+    /// With [`exactly_once`](super::ConsumeOptions::exactly_once) they take effect together, after the handler has returned.
     pub fn kv(&self) -> Kv {
-        self.0.kv.clone()
+        let mut kv = self.0.kv.clone();
+        kv.staged.clone_from(&self.1);
+        kv
+    }
+
+    /// Gives up the connection. The next one delivers the unacknowledged messages again.
+    pub(super) fn interrupt(&self) {
+        self.0.is_interrupted.store(true, Ordering::Relaxed);
     }
 
     pub(super) fn new(publisher: Publisher, leadership: &Arc<Leadership>) -> Output {
-        Output(Arc::new(Inner {
-            publisher,
-            leadership: Arc::downgrade(leadership),
-            token: leadership.token(),
-            kv: leadership.kv(),
-            is_interrupted: AtomicBool::new(false),
-            turn: Mutex::new(()),
-        }))
+        Output(
+            Arc::new(Inner {
+                publisher,
+                leadership: Arc::downgrade(leadership),
+                token: leadership.token(),
+                kv: leadership.kv(),
+                is_interrupted: AtomicBool::new(false),
+                turn: Mutex::new(()),
+            }),
+            None,
+        )
     }
 
     pub(super) fn publisher(&self) -> &Publisher {

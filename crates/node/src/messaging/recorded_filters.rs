@@ -1,19 +1,11 @@
 //! The topic filters of a consumer's session. MQTT has no way to ask the broker for them, so the cluster records them.
 
-use std::time::Duration;
-
-use mqtt::{Event, Publisher, Qos};
+use mqtt::Publisher;
 use replica::{Action, Transaction};
 use tokio::time::timeout;
 
 use super::consumer::Consumer;
 use super::filter;
-use crate::brokers::setup::plain_session;
-use crate::error::Error;
-
-/// How long the broker may take for the retained record of filters, and the same in commit times.
-const RECORD_TIMEOUT: Duration = Duration::from_secs(2);
-const RECORD_COMMITS: u32 = 4;
 
 #[derive(Default)]
 pub(super) struct RecordedFilters {
@@ -43,9 +35,9 @@ impl RecordedFilters {
     pub(super) async fn swap_copy(&mut self, consumer: &Consumer) {
         if std::mem::take(&mut self.is_copy_outdated) {
             let retained = consumer
-                .swap_retained_record(consumer.filters.join("\0"))
+                .swap_retained(consumer.topic(""), Some(consumer.filters.join("\0")))
                 .await;
-            self.record = self.record.take().or(retained);
+            self.record = self.record.take().or(retained.filter(|it| !it.is_empty()));
         }
     }
 
@@ -82,48 +74,5 @@ impl RecordedFilters {
                 });
             }
         }
-    }
-}
-
-impl Consumer {
-    /// Replaces the broker's retained copy of the filters, and returns the old one. The copy outlives a cluster of `elect`.
-    ///
-    /// It is optional, and uses a connection of its own, because the broker may forbid the topic by hanging up.
-    pub(super) async fn swap_retained_record(&self, record: String) -> Option<String> {
-        let (messaging, limit) = (
-            self.node.messaging(),
-            RECORD_TIMEOUT.max(RECORD_COMMITS * self.node.kv().commit_time()),
-        );
-        let (options, id) = (
-            messaging.endpoint().options().await.ok()?,
-            messaging.endpoint().client_id().ok()?,
-        );
-        let topics = [format!(
-            "{}/consumers/{}",
-            self.node.topic_root(),
-            self.client_id()
-        )];
-        let connecting = plain_session(options, move |_| id.clone(), &topics, limit, Error::Closed);
-        let (publisher, mut events) = connecting.await.ok()?;
-        publisher
-            .publish(&*topics[0], record.into(), Qos::AtLeastOnce, true)
-            .ok()?;
-        // Either the old copy comes first, or the echo of the new one.
-        let first = timeout(limit, async {
-            loop {
-                match events.next().await? {
-                    Event::Message(it) => {
-                        return it
-                            .retained
-                            .then(|| String::from_utf8_lossy(&it.payload).into_owned());
-                    }
-                    Event::PublishRefused { .. } | Event::Disconnected { .. } => return None,
-                    _ => {}
-                }
-            }
-        });
-        let old = first.await.ok().flatten();
-        publisher.disconnect().await;
-        old
     }
 }

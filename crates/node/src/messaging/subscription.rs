@@ -111,6 +111,7 @@ impl Subscription {
             payload: Bytes::new(),
             qos,
             retain: false,
+            properties: mqtt::Properties::default(),
         })
     }
 }

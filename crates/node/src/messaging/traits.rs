@@ -29,21 +29,21 @@ impl BrokerTraits {
         self.has_passed.try_lock().is_err()
     }
 
+    /// Returns whether the broker numbers messages in sequence, and tests that if it is not known yet.
+    pub(super) async fn test_ids(&self, trial: &SessionTrial) -> Option<bool> {
+        if let Some(skips_ids) = self.skips_ids.get() {
+            return Some(*skips_ids);
+        }
+        let skips_ids = trial.skips_ids().await?;
+        Some(*self.skips_ids.get_or_init(|| skips_ids))
+    }
+
     /// Runs the tests that have no result yet. It repeats a failed one, since the broker may have new settings.
     pub(super) async fn test(endpoint: Arc<Endpoint>, topic: String) -> Option<()> {
         let traits = &endpoint.traits;
         let mut has_passed = traits.has_passed.try_lock().ok()?;
-        let trial = SessionTrial {
-            options: endpoint.options().await.ok()?,
-            client_ids: [endpoint.client_id().ok()?, endpoint.client_id().ok()?],
-            topic,
-            payload: Bytes::new(),
-        };
-        if traits.skips_ids.get().is_none()
-            && let Some(skips_ids) = trial.skips_ids().await
-        {
-            traits.skips_ids.get_or_init(|| skips_ids);
-        }
+        let trial = trial(&endpoint, topic).await?;
+        traits.test_ids(&trial).await;
         if !*has_passed {
             *has_passed = trial.keeps_messages().await?;
             traits.is_unfit.store(!*has_passed, Ordering::Relaxed);
@@ -56,4 +56,13 @@ impl BrokerTraits {
         }
         Some(())
     }
+}
+
+pub(super) async fn trial(endpoint: &Endpoint, topic: String) -> Option<SessionTrial> {
+    Some(SessionTrial {
+        options: endpoint.options().await.ok()?,
+        client_ids: [endpoint.client_id().ok()?, endpoint.client_id().ok()?],
+        topic,
+        payload: Bytes::new(),
+    })
 }

@@ -28,6 +28,7 @@ use crate::state::command::{Ask, Command, TaskEnds};
 use crate::state::commit_time::CommitTime;
 use crate::state::fence::WriteFence;
 use crate::state::renewals::Renewals;
+use crate::state::staged::Staged;
 use crate::timeout::Timeout;
 
 /// How many commit times a request gets on a slow link or disk: two to be admitted, one to the leader and back, one for
@@ -83,6 +84,8 @@ pub struct Kv {
     cluster: Option<u64>,
     /// How many more ranges its client may watch for locks that wait in long queues.
     spare_ranges: Option<Arc<Semaphore>>,
+    /// Collects the writes instead of sending them.
+    pub(crate) staged: Option<Arc<Staged>>,
     /// The leadership on whose behalf it writes.
     write_fence: Option<WriteFence>,
 }
@@ -186,6 +189,7 @@ impl Kv {
             clusters_left: None,
             cluster: None,
             spare_ranges: None,
+            staged: None,
             write_fence: None,
         }
     }
@@ -637,8 +641,15 @@ impl Kv {
         }
     }
 
-    /// A node that moves to another cluster gives up its pending requests. Those without any effect continue there.
     pub(crate) async fn request(&self, operation: Operation) -> Result<Done> {
+        match &self.staged {
+            Some(staged) => Box::pin(staged.request(self, operation)).await,
+            None => self.send(operation).await,
+        }
+    }
+
+    /// A node that moves to another cluster gives up its pending requests. Those without any effect continue there.
+    pub(super) async fn send(&self, operation: Operation) -> Result<Done> {
         let cluster = || {
             self.clusters_left
                 .as_ref()

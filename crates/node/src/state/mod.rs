@@ -13,4 +13,5 @@ pub(crate) mod import;
 pub(crate) mod kv;
 pub(crate) mod members;
 pub(crate) mod renewals;
+pub(crate) mod staged;
 pub(crate) mod watchers;

@@ -3,11 +3,15 @@
 mod client;
 mod consumer;
 #[cfg(unix)]
+mod counter;
+#[cfg(unix)]
 mod faults;
 mod health;
 #[cfg(unix)]
 mod load;
 #[cfg(unix)]
 mod losses;
+#[cfg(unix)]
+mod options;
 #[cfg(unix)]
 mod plant;

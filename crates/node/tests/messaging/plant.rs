@@ -166,10 +166,7 @@ pub(super) async fn collect(
     let mut options = Options::new(url.parse().unwrap());
     (options.version, options.inbound_queue) = (version, usize::MAX);
     (options.keep_alive, options.backoff_max) = (DEADLINE, options.backoff_min);
-    options.persistence = Some(Persistence {
-        expiry: 10 * DEADLINE,
-        max_incoming: 1_024,
-    });
+    options.persistence = Some(Persistence::new(10 * DEADLINE, 1_024));
     let mut seen = HashSet::new();
     loop {
         let (publisher, mut events) = mqtt::connect(options.clone(), |_| {

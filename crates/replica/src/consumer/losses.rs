@@ -8,8 +8,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// How many packet ids there are. After the last comes 1.
-const IDS: u32 = u16::MAX as u32;
+use super::{IDS, distance};
 
 /// How many gaps are remembered, so that they are not counted again when the broker repeats their neighbours.
 const REMEMBERED_GAPS: usize = 256;
@@ -66,7 +65,7 @@ impl LossCounter {
         let Some(last) = self.last.replace(id) else {
             return 0;
         };
-        let missing = (2 * IDS + u32::from(id) - u32::from(last) - 1) % IDS;
+        let missing = (distance(last, id) + IDS - 1) % IDS;
         let went_back = is_resuming && missing > IDS / 2;
         if missing == 0 || went_back || is_redelivered && losses.gaps.contains(&(last, id)) {
             return 0;

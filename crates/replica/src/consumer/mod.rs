@@ -1,5 +1,19 @@
 //! The rules of a consumer that need no I/O. The library's `messaging` module runs them.
 
+mod attempts;
 mod losses;
+#[cfg(test)]
+mod model;
+mod receipts;
 
+pub use attempts::{Attempt, Attempts, Plan};
 pub use losses::{LossCounter, Losses};
+pub use receipts::{Judgement, Receipt, Receipts};
+
+/// How many packet ids there are. After the last comes 1.
+const IDS: u32 = u16::MAX as u32;
+
+/// How many steps lead from one packet id to another.
+fn distance(from: u16, to: u16) -> u32 {
+    (IDS + u32::from(to) - u32::from(from)) % IDS
+}

@@ -1,0 +1,171 @@
+//! Commits a handler's writes together with the identity of its messages.
+//!
+//! `crates/replica/src/consumer/receipts.rs` has the rule and its reasons.
+
+use std::time::Duration;
+
+use mqtt::Events;
+use replica::consumer::Receipts;
+use replica::{Action, KeyRange, Transaction};
+
+use super::consumer::Consumer;
+use super::traits::trial;
+use super::{MessagingError, Output, PublishOptions};
+use crate::brokers::setup::random;
+use crate::error::{Error, Result};
+
+/// The key of the receipt, and the end of the stamp's topic.
+const RECEIPT: &str = "receipt";
+pub(super) const STAMP: &str = "-stamp";
+
+/// How often to ask the broker before going on without an exact count. It may forbid a topic by staying silent.
+const TRIES: u32 = 5;
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
+
+/// The state of one connection.
+#[derive(Default)]
+pub(super) struct Exact {
+    pub(super) receipts: Receipts,
+    /// Whether the broker's packet ids identify messages, and it allows the stamp.
+    is_trusted: bool,
+}
+
+impl Exact {
+    /// Finds out which messages have been committed. Call this before subscribing.
+    pub(super) async fn resume(
+        consumer: &Consumer,
+        out: &Output,
+        events: &Events,
+    ) -> Result<Exact> {
+        let loading = async {
+            // Unlike a read, this waits for a commit of the last connection whose outcome is unknown.
+            out.kv()
+                .transact(Transaction::of([Action::get(KeyRange::Key(
+                    consumer.key().into(),
+                ))]))
+                .await?;
+            out.kv().get(consumer.subkey(RECEIPT)).await
+        };
+        let (record, stamp, ()) = tokio::try_join!(
+            loading,
+            read_stamp(consumer, out),
+            round_trip(consumer, out)
+        )?;
+        let receipt = record.and_then(|it| serde_json::from_slice(&it.value).ok());
+        let mut exact = Exact {
+            receipts: Receipts::resume(receipt.unwrap_or_default(), stamp.as_deref()),
+            is_trusted: stamp.is_some(),
+        };
+        if exact.is_trusted && exact.receipts.is_unsure() {
+            consumer.warn(
+                "the broker or the cluster has gone back to an older state, so messages may be lost or counted twice; \
+                 stop Mosquitto in an orderly way, or lower its autosave_interval",
+            );
+        }
+        if (!exact.is_trusted || !events.has_message()) && exact.receipts.has_expired(None) {
+            exact.delete_receipt(consumer, out).await?;
+        }
+        Ok(exact)
+    }
+
+    pub(super) async fn delete_receipt(&mut self, consumer: &Consumer, out: &Output) -> Result<()> {
+        // The broker must have all PUBACKs first.
+        round_trip(consumer, out).await?;
+        let delete = Action::Delete(KeyRange::Key(consumer.subkey(RECEIPT).into()));
+        out.kv().transact(Transaction::of([delete])).await?;
+        self.receipts = Receipts::default();
+        Ok(())
+    }
+
+    /// Retains a new stamp behind the PUBACKs of all earlier messages, and returns it.
+    pub(super) async fn stamp(&self, consumer: &Consumer, out: &Output) -> Result<Option<u64>> {
+        if !self.is_trusted {
+            return Ok(None);
+        }
+        let stamp = u64::from_be_bytes(random()?);
+        settled(out).await?;
+        let retain = PublishOptions::default().retain(true);
+        out.publish_with(consumer.topic(STAMP), self.receipts.retained(stamp), retain)
+            .await?;
+        Ok(Some(stamp))
+    }
+
+    /// Commits the handler's `changes`, once the broker has accepted its publishes and the stamp.
+    pub(super) async fn commit(
+        &mut self,
+        consumer: &Consumer,
+        out: &Output,
+        mut changes: Transaction,
+        stamp: Option<u64>,
+        messages: Vec<(u16, u32)>,
+    ) -> Result<()> {
+        settled(out).await?;
+        let receipt = stamp
+            .filter(|_| !messages.is_empty())
+            .map(|it| self.receipts.receipt(it, messages));
+        let record = receipt
+            .iter()
+            .map(|it| serde_json::to_vec(it).expect("a receipt is plain data"));
+        changes
+            .then
+            .extend(record.map(|it| Action::put(consumer.subkey(RECEIPT), it)));
+        if !changes.then.is_empty() && !out.kv().transact(changes).await?.succeeded {
+            // Another writer has changed a key that the handler compared, so the handler runs again.
+            return Err(MessagingError::Interrupted.into());
+        }
+        if let Some(receipt) = receipt {
+            self.receipts.on_committed(&receipt);
+        }
+        Ok(())
+    }
+}
+
+/// Returns the broker's stamp, or `None` with a warning if the count cannot be exact there.
+async fn read_stamp(consumer: &Consumer, out: &Output) -> Result<Option<String>> {
+    let trial = trial(&consumer.endpoint, consumer.own_topic.clone())
+        .await
+        .ok_or(Error::Closed)?;
+    let mut is_sequential = None;
+    for _ in 0..TRIES {
+        let stamp;
+        (is_sequential, stamp) = tokio::join!(
+            consumer.traits().test_ids(&trial),
+            consumer.swap_retained(consumer.topic(STAMP), None)
+        );
+        match (is_sequential, stamp) {
+            (Some(true), Some(stamp)) => return Ok(Some(stamp)),
+            (Some(false), _) => break,
+            _ => tokio::time::sleep(RETRY_PAUSE).await,
+        }
+        if !out.is_active() {
+            return Err(MessagingError::Interrupted.into());
+        }
+    }
+    consumer.warn_rarely("exact", || {
+        let remedy = match is_sequential {
+            Some(true) => format!("allow the nodes to read and write {}", consumer.topic(STAMP)),
+            _ => "an exact count needs Mosquitto".to_owned(),
+        };
+        format!("it cannot recognise repeated messages on this broker, so a failover can count some twice; {remedy}")
+    });
+    Ok(None)
+}
+
+/// Waits until the broker has accepted all publishes so far.
+pub(super) async fn settled(out: &Output) -> Result<()> {
+    let is_settled = out.publisher().settled().await && out.is_active();
+    is_settled
+        .then_some(())
+        .ok_or(MessagingError::Interrupted.into())
+}
+
+/// Waits until the broker has processed all that was sent, and all that it sent before has arrived.
+async fn round_trip(consumer: &Consumer, out: &Output) -> Result<()> {
+    settled(out).await?;
+    out.publisher()
+        .unsubscribe_inherited(vec![consumer.topic(STAMP)]);
+    let is_answered = out.publisher().flushed_unless_ended().await;
+    is_answered
+        .then_some(())
+        .ok_or(MessagingError::Interrupted.into())
+}

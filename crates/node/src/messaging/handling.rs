@@ -1,0 +1,161 @@
+//! The loop that calls a consumer's handler, and judges each call.
+
+use std::fmt::Display;
+use std::sync::Arc;
+use std::time::Duration;
+
+use replica::Step;
+use tokio::time::{Instant, timeout};
+
+use super::consumer::Consumer;
+use super::inbox::Inbox;
+use super::{Message, MessagingError, Output};
+use crate::clock;
+use crate::error::Error;
+use crate::handle::lead::unless_closed;
+use crate::handle::leadership::Leadership;
+use crate::handle::worker::Worker;
+
+/// How much of a payload the log shows when its handler fails.
+const SHOWN_BYTES: usize = 60;
+
+/// Runs a consumer whenever its node leads. `argument` turns a batch into what the handler takes.
+pub(super) async fn run<T, E: From<Error> + Display>(
+    consumer: Consumer,
+    argument: fn(Vec<Message>) -> T,
+    mut handler: impl AsyncFnMut(T, Output) -> Result<(), E>,
+) -> Result<(), E> {
+    let node = &consumer.node;
+    let worker = Worker::consuming(node, &consumer.name, &consumer.filters).await;
+    let worker = worker.ok_or_else(|| consumer.already_running())?;
+    let mut inbox = Box::new(Inbox::new(&consumer));
+    while let Some(leadership) = unless_closed(node.leadership().await)?.map(Arc::new) {
+        let handling = Box::pin(handle(
+            &consumer,
+            &mut inbox,
+            &leadership,
+            argument,
+            &mut handler,
+        ));
+        let done = worker
+            .attempt(&leadership, || handling, |done| done.is_err())
+            .await;
+        inbox.finish().await;
+        done.transpose()?;
+    }
+    Ok(())
+}
+
+/// Handles messages until the lead is handed over.
+async fn handle<T, E: From<Error> + Display>(
+    consumer: &Consumer,
+    inbox: &mut Inbox<'_>,
+    leadership: &Arc<Leadership>,
+    argument: fn(Vec<Message>) -> T,
+    handler: &mut impl AsyncFnMut(T, Output) -> Result<(), E>,
+) -> Result<(), E> {
+    while let Some(window) = inbox.next(leadership).await? {
+        consumer.set_step(Step::Handling(clock::now()));
+        let Some(call) = consumer
+            .unless_interrupted(window.begin(consumer).await, &window.out)?
+            .flatten()
+        else {
+            continue;
+        };
+        let messages = window.messages(&call);
+        let mut running = Running {
+            consumer,
+            count: messages.len(),
+            first: messages.first().cloned(),
+        };
+        let result = within(
+            consumer.options.timeout,
+            handler(argument(messages), call.out.clone()),
+        )
+        .await;
+        let mut cause = running.judge(result, &call.out)?;
+        if !call.out.is_active() {
+            continue;
+        }
+        if cause.is_none() {
+            let completed =
+                consumer.unless_interrupted(window.complete(consumer, &call).await, &call.out);
+            cause = running.judge(completed.map(drop), &call.out)?;
+        }
+        running.first = None;
+        if let Some(cause) = cause {
+            let pause = consumer
+                .unless_interrupted(window.retry(consumer, &call, &cause).await, &call.out)?;
+            consumer.set_step(Step::Waiting);
+            let _ = timeout(pause.unwrap_or_default(), leadership.stop_requested()).await;
+        }
+    }
+    Ok(())
+}
+
+async fn within<E: From<Error>>(
+    limit: Option<Duration>,
+    call: impl Future<Output = Result<(), E>>,
+) -> Result<(), E> {
+    let Some(limit) = limit else {
+        return call.await;
+    };
+    let started = Instant::now();
+    match timeout(limit, call).await {
+        Ok(result) if started.elapsed() < limit => result,
+        _ => Err(Error::from(MessagingError::HandlerTimedOut(limit)).into()),
+    }
+}
+
+/// Names the messages of a call in the log unless it succeeds.
+struct Running<'a> {
+    consumer: &'a Consumer,
+    count: usize,
+    first: Option<Message>,
+}
+
+impl Running<'_> {
+    /// Logs a failure. Returns its text if the consumer goes on, and the error itself if that ends the consumer.
+    fn judge<E: Display>(
+        &mut self,
+        result: Result<(), E>,
+        out: &Output,
+    ) -> Result<Option<String>, E> {
+        let Err(error) = result else { return Ok(None) };
+        if !out.is_active() {
+            self.consumer.warn(&format!(
+                "the handler failed after it was interrupted: {error}"
+            ));
+        } else if self.consumer.options.dead_letter.is_some() {
+            self.report(&error);
+        } else {
+            self.report(&format!("{error}. The next leader gets it again; to skip such a message, let the handler succeed or set a dead-letter topic"));
+            return Err(error);
+        }
+        Ok(Some(error.to_string()))
+    }
+
+    fn report(&mut self, error: &dyn Display) {
+        let Some(Message { topic, payload, .. }) = self.first.take() else {
+            return;
+        };
+        let start = String::from_utf8_lossy(&payload[..payload.len().min(SHOWN_BYTES)]);
+        let batch = match self.count {
+            1 => String::new(),
+            count => format!("a batch of {count} that begins with "),
+        };
+        self.consumer.warn(&format!("the handler failed on {batch}the message on {topic:?} ({} bytes, starting with {start:?}): {error}", payload.len()));
+    }
+}
+
+impl Drop for Running<'_> {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            self.report(&"it panicked");
+        } else if let Some(Message { topic, .. }) = &self.first {
+            self.consumer.warn(&format!(
+                "the handler was interrupted, so the message on {topic:?} will be delivered again"
+            ));
+        }
+    }
+}

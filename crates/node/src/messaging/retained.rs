@@ -1,0 +1,126 @@
+//! Reads and replaces retained messages for a consumer.
+//!
+//! This uses connections of its own. In the consumer's session such messages would wait behind the backlog, and a broker
+//! may forbid a topic by hanging up.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use mqtt::{Event, Events, Publisher, Qos};
+use tokio::time::{Instant, timeout, timeout_at};
+
+use super::consumer::Consumer;
+use super::{BUFFER_BYTES, Message};
+use crate::brokers::setup::plain_session;
+use crate::error::Error;
+
+/// How long the broker may take to answer, and the same in commit times.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+const ANSWER_COMMITS: u32 = 4;
+
+/// MQTT does not mark the last retained message, so a pause of this length counts as the end.
+const END_PAUSE: Duration = Duration::from_millis(100);
+
+impl Consumer {
+    /// A topic that belongs to this consumer.
+    pub(super) fn topic(&self, suffix: &str) -> String {
+        format!(
+            "{}/consumers/{}{suffix}",
+            self.node.topic_root(),
+            self.client_id()
+        )
+    }
+
+    /// Returns the text that is retained on a topic, which is empty if there is none, and retains `new` if it is given.
+    ///
+    /// Returns `None` if the broker forbids the topic or does not answer.
+    pub(super) async fn swap_retained(&self, topic: String, new: Option<String>) -> Option<String> {
+        let (publisher, mut events) = self.side_connection(std::slice::from_ref(&topic)).await?;
+        let retain = new.is_some();
+        publisher
+            .publish(
+                topic,
+                new.map_or(Bytes::new(), Bytes::from),
+                Qos::AtLeastOnce,
+                retain,
+            )
+            .ok()?;
+        // Either the old message comes first, or the echo of the new one.
+        let first = timeout(self.answer_timeout(), async {
+            loop {
+                match events.next().await? {
+                    Event::Message(it) if it.retained => {
+                        return Some(String::from_utf8_lossy(&it.payload).into_owned());
+                    }
+                    Event::Message(_) => return Some(String::new()),
+                    Event::PublishRefused { .. } | Event::Disconnected { .. } => return None,
+                    _ => {}
+                }
+            }
+        });
+        let old = first.await.ok().flatten();
+        publisher.disconnect().await;
+        old
+    }
+
+    /// Returns the retained messages that match the filters, or `None` if the connection fails.
+    pub(super) async fn read_retained(&self) -> Option<Vec<Message>> {
+        let (publisher, mut events) = self.side_connection(&[]).await?;
+        // With QoS 1, Mosquitto would drop all that exceed its queue.
+        publisher
+            .subscribe(self.filters.iter().map(|it| (it.clone(), Qos::AtMostOnce)))
+            .ok()?;
+        let (mut messages, mut bytes, mut answers) = (Vec::new(), 0, 0);
+        let (mut until, mut is_unsubscribing) = (Instant::now() + END_PAUSE, false);
+        while bytes <= BUFFER_BYTES {
+            // The answer to an UNSUBSCRIBE follows all that is on its way, also if the link stalls.
+            let is_complete = is_unsubscribing && publisher.is_flushed();
+            match timeout_at(until, events.next()).await {
+                Ok(None | Some(Event::Disconnected { .. })) => return None,
+                Ok(Some(Event::Subscribed { .. } | Event::SubscribeRefused { .. })) => answers += 1,
+                Ok(Some(Event::Message(it))) if it.retained && !self.is_own_traffic(&it.topic) => {
+                    bytes += it.topic.len() + it.payload.len();
+                    messages.push(Message::new(it));
+                }
+                Ok(_) => continue,
+                Err(_) if is_complete => break,
+                Err(_) if answers >= self.filters.len() && !is_unsubscribing => {
+                    publisher.unsubscribe(self.filters.iter().map(String::as_str));
+                    is_unsubscribing = true;
+                }
+                Err(_) => {}
+            }
+            until = Instant::now() + END_PAUSE;
+        }
+        if bytes > BUFFER_BYTES {
+            self.warn(&format!(
+                "its retained messages exceed {} MiB, so the handler gets only {} of them",
+                BUFFER_BYTES >> 20,
+                messages.len()
+            ));
+        }
+        publisher.disconnect().await;
+        Some(messages)
+    }
+
+    fn answer_timeout(&self) -> Duration {
+        ANSWER_TIMEOUT.max(ANSWER_COMMITS * self.node.kv().commit_time())
+    }
+
+    async fn side_connection(&self, filters: &[String]) -> Option<(Publisher, Events)> {
+        let (mut options, id) = (
+            self.endpoint.options().await.ok()?,
+            self.endpoint.client_id().ok()?,
+        );
+        options.max_packet = mqtt::MQTT_MAX_PACKET;
+        plain_session(
+            options,
+            move |_| id.clone(),
+            filters,
+            self.answer_timeout(),
+            Error::Closed,
+        )
+        .await
+        .ok()
+    }
+}

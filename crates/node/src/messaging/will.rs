@@ -1,0 +1,143 @@
+//! The Last Will of a [`Messaging`](super::Messaging) client.
+
+use bytes::Bytes;
+use mqtt::{Event, Events, Publisher, SessionSetup, Will};
+use tokio::sync::watch;
+
+use super::connection::Closing;
+use super::message::{call_error, check_topic};
+use super::{Endpoint, MessagingError, PublishOptions};
+use crate::error::{Error, Result};
+
+/// The argument of [`Messaging::set_will`](super::Messaging::set_will).
+#[derive(Clone, Debug)]
+#[must_use]
+pub struct LastWill {
+    will: Will,
+    birth: Option<Bytes>,
+}
+
+impl LastWill {
+    /// Creates a will. Its payload can have 65,535 bytes.
+    pub fn new(
+        topic: impl Into<String>,
+        payload: impl AsRef<[u8]>,
+        options: PublishOptions,
+    ) -> LastWill {
+        let (topic, payload) = (topic.into(), Bytes::copy_from_slice(payload.as_ref()));
+        LastWill {
+            will: Will {
+                topic,
+                payload,
+                qos: options.qos,
+                retain: options.retain,
+            },
+            birth: None,
+        }
+    }
+
+    /// Publishes this payload on the will's topic after each connect. Closing the client then publishes the will too.
+    pub fn birth(mut self, payload: impl AsRef<[u8]>) -> LastWill {
+        self.birth = Some(Bytes::copy_from_slice(payload.as_ref()));
+        self
+    }
+
+    pub(super) fn setup(&self, client_id: String) -> SessionSetup {
+        SessionSetup {
+            client_id,
+            will: Some(self.will.clone()),
+            subscriptions: Vec::new(),
+        }
+    }
+
+    pub(super) fn publish_birth(&self, publisher: &Publisher) {
+        if let Some(birth) = &self.birth {
+            self.publish(publisher, birth);
+        }
+    }
+
+    fn publish(&self, publisher: &Publisher, payload: &Bytes) {
+        // This fails only without a connection, and then the broker publishes the will.
+        let _ = publisher.publish(
+            &*self.will.topic,
+            payload.clone(),
+            self.will.qos,
+            self.will.retain,
+        );
+    }
+
+    /// Connects, and keeps the will until the result is dropped or the client closes.
+    pub(super) async fn register(
+        self,
+        endpoint: &Endpoint,
+        mut closing: watch::Receiver<Option<Closing>>,
+    ) -> Result<watch::Sender<()>> {
+        check_topic(&self.will.topic)?;
+        let (size, max) = (self.will.payload.len(), u16::MAX.into());
+        if size > max {
+            return Err(MessagingError::TooLarge { size, max }.into());
+        }
+        // With the same id each time, a new connection ends the last, whose will thus cannot follow the new birth.
+        let setup = self.setup(endpoint.client_id()?);
+        let (publisher, mut events) =
+            mqtt::connect(endpoint.options().await?, move |_| setup.clone())?;
+        tokio::select! {
+            biased;
+            _ = closing.wait_for(Option::is_some) => return Err(Error::Closed),
+            connected = self.first_connect(&publisher, &mut events) => connected?,
+        }
+        let (keeper, is_kept) = watch::channel(());
+        tokio::spawn(self.keep(publisher, events, is_kept, closing));
+        Ok(keeper)
+    }
+
+    async fn first_connect(&self, publisher: &Publisher, events: &mut Events) -> Result<()> {
+        loop {
+            match events.next().await.ok_or(Error::Closed)? {
+                Event::Connected { .. } => break,
+                Event::Disconnected { reason, .. } if reason.is_permanent() => {
+                    return Err(reason.into());
+                }
+                _ => {}
+            }
+        }
+        let Some(birth) = self.birth.clone() else {
+            return Ok(());
+        };
+        let sending = async {
+            publisher
+                .publish_acknowledged(&*self.will.topic, birth, self.will.retain)?
+                .done()
+                .await
+        };
+        sending
+            .await
+            .map_err(|error| call_error(error.into(), &self.will.topic))
+    }
+
+    async fn keep(
+        self,
+        publisher: Publisher,
+        mut events: Events,
+        mut is_kept: watch::Receiver<()>,
+        mut closing: watch::Receiver<Option<Closing>>,
+    ) {
+        loop {
+            tokio::select! {
+                biased;
+                _ = closing.changed() => break,
+                _ = is_kept.changed() => return publisher.disconnect().await,
+                Some(event) = events.next() => if let Event::Connected { .. } = event {
+                    self.publish_birth(&publisher);
+                },
+            }
+        }
+        // A client that is dropped or killed just hangs up.
+        if *closing.borrow() == Some(Closing::Drain) {
+            if self.birth.is_some() {
+                self.publish(&publisher, &self.will.payload);
+            }
+            publisher.disconnect().await;
+        }
+    }
+}

@@ -1,0 +1,215 @@
+//! Collects the writes of one call of a consumer's handler, for a single transaction.
+
+use std::collections::BTreeMap;
+use std::panic::AssertUnwindSafe;
+
+use bytes::Bytes;
+use replica::{
+    Action, ActionResult, Condition, Done, KeyRange, KeyValue, LeaseId, MAX_ACTIONS, Operation,
+    RESERVED, Reading, Target, Transacted, Transaction, Value, Write, Written,
+};
+use tokio::sync::Mutex;
+
+use crate::error::{Error, Result};
+use crate::state::kv::Kv;
+
+/// One action of the transaction is the consumer's own.
+const MAX_KEYS: usize = MAX_ACTIONS - 1;
+
+/// The changes, or `None` once the call has ended.
+#[derive(Debug)]
+pub(crate) struct Staged(AssertUnwindSafe<Mutex<Option<Changes>>>);
+
+#[derive(Debug, Default)]
+struct Changes {
+    keys: BTreeMap<Bytes, Change>,
+    /// The revisions of the stored keys that a compare-and-swap has relied on.
+    compared: BTreeMap<Bytes, u64>,
+}
+
+#[derive(Debug)]
+struct Change {
+    value: Option<Bytes>,
+    /// The sum of all changes, if they were all additions. Committing it as such keeps what others add meanwhile.
+    delta: Option<i64>,
+}
+
+impl Staged {
+    pub(crate) fn new() -> Staged {
+        Staged(AssertUnwindSafe(Mutex::new(Some(Changes::default()))))
+    }
+
+    /// Answers a request as if the earlier writes had been applied.
+    pub(super) async fn request(&self, kv: &Kv, operation: Operation) -> Result<Done> {
+        match (self.0.lock().await.as_mut(), operation) {
+            (Some(changes), Operation::Write(write)) => changes.write(kv, write).await,
+            (Some(changes), operation) => changes.read(kv, operation).await,
+            (None, Operation::Write(_)) => {
+                Err(refused("must be awaited before the handler returns"))
+            }
+            (None, operation) => kv.send(operation).await,
+        }
+    }
+
+    /// Ends the call, and returns its changes.
+    pub(crate) async fn finish(&self) -> Transaction {
+        let changes = self.0.lock().await.take().unwrap_or_default();
+        let conditions = changes
+            .compared
+            .into_iter()
+            .map(|(key, at)| Condition::equal(key, Target::Modified(at)));
+        let actions = changes.keys.into_iter().map(|(key, change)| match change {
+            Change {
+                delta: Some(delta), ..
+            } => Action::Add { key, delta },
+            Change {
+                value: Some(value), ..
+            } => Action::put(key, value),
+            Change { value: None, .. } => Action::Delete(KeyRange::Key(key)),
+        });
+        Transaction::when(Vec::from_iter(conditions), Vec::from_iter(actions))
+    }
+}
+
+impl Changes {
+    async fn write(&mut self, kv: &Kv, write: Write) -> Result<Done> {
+        write.check_size()?;
+        let (key, value, applied) = match write {
+            Write::Put {
+                key,
+                value,
+                lease: None,
+            } => (key, Some(value), true),
+            Write::Delete { key } => {
+                let exists = self.get(kv, &key).await?.value.is_some();
+                (key, None, exists)
+            }
+            Write::CompareAndSwap {
+                key,
+                expected,
+                value,
+            } => {
+                let current = self.get(kv, &key).await?;
+                if !self.keys.contains_key(&key) {
+                    self.compared.insert(key.clone(), current.modified);
+                }
+                (key, value.map(|it| it.0), current.value == expected)
+            }
+            Write::Transaction(ref it)
+                if it.conditions.is_empty()
+                    && let [Action::Add { key, delta }] = &it.then[..] =>
+            {
+                let results = vec![ActionResult::Sum(self.add(kv, key, *delta).await?)];
+                return Ok(Done::Transacted(Box::new(Transacted {
+                    revision: 0,
+                    succeeded: true,
+                    results,
+                    term: 0,
+                })));
+            }
+            _ => {
+                return Err(refused(
+                    "can only put, delete, add, and compare and swap, without leases",
+                ));
+            }
+        };
+        if applied {
+            self.insert(key, Change { value, delta: None })?;
+        }
+        Ok(Done::Written(Written {
+            revision: 0,
+            applied,
+        }))
+    }
+
+    async fn add(&mut self, kv: &Kv, key: &Bytes, delta: i64) -> Result<i64> {
+        let old = match self.get(kv, key).await?.value {
+            Some(value) => str::from_utf8(&value.0)
+                .ok()
+                .and_then(|it| it.parse::<i64>().ok()),
+            None => Some(0),
+        };
+        let sum = old.and_then(|it| it.checked_add(delta));
+        let sum = sum.ok_or_else(|| {
+            Error::Refused(format!(
+                "the value of {:?} is not a whole number, or the sum overflows",
+                String::from_utf8_lossy(key)
+            ))
+        })?;
+        let delta = self
+            .keys
+            .get(key)
+            .map_or(Some(delta), |it| it.delta?.checked_add(delta));
+        self.insert(
+            key.clone(),
+            Change {
+                value: Some(sum.to_string().into()),
+                delta,
+            },
+        )?;
+        Ok(sum)
+    }
+
+    fn insert(&mut self, key: Bytes, change: Change) -> Result<()> {
+        if key.starts_with(RESERVED.as_ref()) {
+            return Err(refused("cannot change keys that begin with `_/`"));
+        }
+        if self.keys.len() >= MAX_KEYS && !self.keys.contains_key(&key) {
+            return Err(refused(&format!(
+                "can change at most {MAX_KEYS} keys in one call, so use a smaller batch"
+            )));
+        }
+        self.keys.insert(key, change);
+        Ok(())
+    }
+
+    async fn get(&self, kv: &Kv, key: &Bytes) -> Result<Reading> {
+        if let Some(change) = self.keys.get(key) {
+            return Ok(Reading {
+                revision: 0,
+                value: change.value.clone().map(Value),
+                modified: 0,
+            });
+        }
+        match kv.send(Operation::Get(key.clone())).await? {
+            Done::Read(reading) => Ok(reading),
+            _ => Err(Error::Unexpected),
+        }
+    }
+
+    async fn read(&self, kv: &Kv, operation: Operation) -> Result<Done> {
+        match &operation {
+            Operation::Get(key) => self.get(kv, key).await.map(Done::Read),
+            Operation::Range(it)
+                if let KeyRange::Key(key) = &it.range
+                    && let Some(change) = self.keys.get(key) =>
+            {
+                let pair = |value| KeyValue {
+                    key: key.clone(),
+                    value,
+                    created: 0,
+                    modified: 0,
+                    version: 0,
+                    lease: LeaseId::NONE,
+                };
+                let pairs = Vec::from_iter(change.value.clone().map(pair));
+                Ok(Done::Range(replica::RangeReading {
+                    revision: 0,
+                    pairs,
+                    more: false,
+                    count: None,
+                }))
+            }
+            Operation::Range(it) if self.keys.keys().any(|key| it.range.contains(key)) => Err(
+                refused("do not show in a list yet, so list a range before you change it"),
+            ),
+            _ => kv.send(operation).await,
+        }
+    }
+}
+
+fn refused(rule: &str) -> Error {
+    Error::Refused(format!(
+        "the writes of a consumer that counts exactly once {rule}"
+    ))
+}

@@ -1,0 +1,129 @@
+//! Decides which redelivered messages a consumer has already committed.
+//!
+//! ```text
+//! receive ─► retain a new stamp ─► handler ─► the broker has accepted all ─► commit keys and receipt ─► PUBACK
+//! ```
+//!
+//! A *receipt* has the packet ids and checksums of the last committed batch. Earlier batches cannot come again, since
+//! their PUBACKs preceded the stamp. A successor skips the messages in the receipt, unless their ids may have been reused:
+//!
+//! - **Most brokers reuse ids at once.** Only one that numbers a session's messages in sequence is trusted.
+//! - **A broker that restores an older file** hands out recent ids again. That file also has an older *stamp*, a retained
+//!   message with a random number. The receipt counts only if the broker has its stamp, which followed those messages.
+//! - **A new session** starts at 1. It gets no message before a leader subscribes, and a leader that finds no message
+//!   waiting deletes the receipt before it subscribes.
+//! - **Ids wrap.** Each commit replaces the receipt, and one that falls far behind is deleted.
+//!
+//! One case remains. If the broker drops almost exactly 65,535 messages in a row, an equal message can get an id of the
+//! receipt. No client can tell that from a repeat.
+
+use serde::{Deserialize, Serialize};
+
+use super::{IDS, distance};
+
+/// The record that is committed together with a handler's changes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Receipt {
+    stamp: u64,
+    messages: Vec<(u16, u32)>,
+    /// The messages up to this id may have been committed before the broker went back.
+    doubtful_until: Option<u16>,
+}
+
+/// What to do with a message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Judgement {
+    /// Handle it.
+    New,
+    /// Handle it, but mark it as a possible repeat.
+    Doubtful,
+    /// Only acknowledge it.
+    Committed,
+}
+
+/// The state of one connection.
+#[derive(Clone, Debug, Default)]
+pub struct Receipts {
+    /// The stamp of the stored receipt, if the broker is known to have it.
+    stamp: Option<u64>,
+    /// The committed messages that may still arrive.
+    expected: Vec<(u16, u32)>,
+    /// The last id of the stored receipt.
+    last: Option<u16>,
+    doubtful_until: Option<u16>,
+}
+
+impl Receipts {
+    /// Begins a connection. `retained` is the broker's stamp, or `None` if it has none or is not trusted.
+    pub fn resume(receipt: Receipt, retained: Option<&str>) -> Receipts {
+        let stamp = format!("{:x}", receipt.stamp);
+        let last = receipt.messages.last().map(|(id, _)| *id);
+        match retained.is_some_and(|it| it.split(' ').any(|it| it == stamp)) {
+            true => Receipts {
+                stamp: Some(receipt.stamp),
+                expected: receipt.messages,
+                last,
+                doubtful_until: receipt.doubtful_until,
+            },
+            false => Receipts {
+                last,
+                doubtful_until: receipt.doubtful_until.or(last),
+                ..Receipts::default()
+            },
+        }
+    }
+
+    /// Whether there is a receipt that cannot be trusted.
+    pub fn is_unsure(&self) -> bool {
+        self.last.is_some() && self.stamp.is_none()
+    }
+
+    /// Whether the stored receipt has to be deleted first. `next` is the id of the next message, or `None` before
+    /// subscribing to a session in which no message waits.
+    pub fn has_expired(&self, next: Option<u16>) -> bool {
+        let is_far = |last, next| (IDS / 4..IDS / 2).contains(&distance(last, next));
+        self.last
+            .is_some_and(|last| next.is_none_or(|next| is_far(last, next)))
+    }
+
+    /// Judges the messages for the handler, in their order.
+    pub fn judge(&mut self, id: u16, checksum: u32, is_redelivered: bool) -> Judgement {
+        if is_redelivered && self.expected.contains(&(id, checksum)) {
+            return Judgement::Committed;
+        }
+        self.expected.clear();
+        match self.is_doubtful(id) {
+            true => Judgement::Doubtful,
+            false => Judgement::New,
+        }
+    }
+
+    /// Returns the message to retain before a commit with this `stamp`. It also has the last one, since the commit may fail.
+    pub fn retained(&self, stamp: u64) -> String {
+        match self.stamp {
+            Some(last) => format!("{last:x} {stamp:x}"),
+            None => format!("{stamp:x}"),
+        }
+    }
+
+    /// Returns the receipt for these ids and checksums.
+    pub fn receipt(&self, stamp: u64, messages: Vec<(u16, u32)>) -> Receipt {
+        let is_doubtful = messages.last().is_some_and(|(id, _)| self.is_doubtful(*id));
+        Receipt {
+            stamp,
+            messages,
+            doubtful_until: self.doubtful_until.filter(|_| is_doubtful),
+        }
+    }
+
+    /// The receipt has been committed.
+    pub fn on_committed(&mut self, receipt: &Receipt) {
+        self.last = receipt.messages.last().map(|(id, _)| *id);
+        (self.stamp, self.doubtful_until) = (Some(receipt.stamp), receipt.doubtful_until);
+    }
+
+    fn is_doubtful(&self, id: u16) -> bool {
+        self.doubtful_until
+            .is_some_and(|last| distance(id, last) < IDS / 2)
+    }
+}
