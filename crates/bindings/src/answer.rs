@@ -1,7 +1,7 @@
 //! The answers to another language, as data that its serializer writes.
 
 use raft_over_mqtt::__private::Data;
-use raft_over_mqtt::admin::Member;
+use raft_over_mqtt::admin::{Health, Member};
 use raft_over_mqtt::kv::{ActionResult, KeyEvent, KeyValue, LeaseId, Transacted};
 use raft_over_mqtt::presence::ActiveNode;
 use raft_over_mqtt::{Role, Status};
@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use crate::data::Sum;
 use crate::failure::Failure;
-use crate::messaging::MessageInfo;
+use crate::message::MessageInfo;
 use crate::session::SessionEvent;
 
 /// The result of a request: an answer or a failure.
@@ -89,16 +89,65 @@ pub enum Answer {
     Event(Event),
     SessionEvents(Vec<SessionEvent>),
     Messages(Vec<MessageInfo>),
-    /// A message for a consumer's handler, with its number and the leader's fencing token.
+    /// The messages for one call of a consumer's handler, with its number and the leader's fencing token.
     Delivery {
         delivery: u64,
         token: u64,
-        message: MessageInfo,
+        messages: Vec<MessageInfo>,
     },
-    /// The lead was lost while the delivery with this number was being handled.
+    /// The lead was lost, or the timeout passed, while the delivery with this number was being handled.
     Cancelled {
         cancelled: u64,
     },
+    Health {
+        ok: bool,
+        node_ok: bool,
+        verdict: &'static str,
+        reason: String,
+        problems: Vec<String>,
+        consumers: Vec<ConsumerInfo>,
+    },
+}
+
+/// A consumer, as the leader reports it.
+#[derive(Clone, Debug, Serialize)]
+#[allow(missing_docs, reason = "as in `ConsumerStatus`")]
+pub struct ConsumerInfo {
+    pub name: String,
+    pub state: String,
+    pub node: Option<String>,
+    pub handled: u64,
+    pub lost: u64,
+    pub idle: Option<u64>,
+    pub problem: Option<String>,
+}
+
+impl From<Health> for Answer {
+    fn from(health: Health) -> Answer {
+        let ok = health.is_ok();
+        let consumers = health.consumers.into_iter().map(|it| ConsumerInfo {
+            name: it.name,
+            state: it.state,
+            node: it.node,
+            handled: it.handled,
+            lost: it.lost,
+            idle: it.idle_ms,
+            problem: it.problem.map(|it| it.to_string()),
+        });
+        Answer::Health {
+            ok,
+            node_ok: health.is_node_ok,
+            verdict: health.verdict.level.as_str(),
+            reason: health.verdict.reason,
+            problems: health
+                .verdict
+                .problems
+                .iter()
+                .map(ToString::to_string)
+                .collect(),
+            consumers: consumers.collect(),
+        }
+    }
 }
 
 /// A key as it stands.

@@ -22,6 +22,7 @@ mod data;
 mod engine;
 mod failure;
 mod handles;
+mod message;
 mod messaging;
 mod node;
 mod operations;
@@ -40,11 +41,13 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use raft_over_mqtt::__private::Ending;
 
-pub use answer::{Answer, Change, Entry, Event, MemberInfo, NodeInfo, Outcome, Reply, StatusInfo};
+pub use answer::{
+    Answer, Change, ConsumerInfo, Entry, Event, MemberInfo, NodeInfo, Outcome, Reply, StatusInfo,
+};
 pub use data::{Millis, Range, Sum};
 pub use engine::Engine;
 pub use failure::{Failure, Spelling};
-pub use messaging::MessageInfo;
+pub use message::MessageInfo;
 pub use node::NodeState;
 pub use options::{HandOverOptions, OneOrMany, Options, SwitchOr};
 pub use raft_over_mqtt::__private::{FINISH_TIMEOUT, Language, dir_named};

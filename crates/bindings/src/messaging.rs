@@ -5,17 +5,19 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use futures_util::FutureExt;
-use raft_over_mqtt::__private::{Data, warn};
-use raft_over_mqtt::messaging::{Message, MessagingError, Output, Qos, Subscription};
+use raft_over_mqtt::__private::{FINISH_TIMEOUT, warn};
+use raft_over_mqtt::messaging::{Message, MessagingError, Output, Subscription};
 use raft_over_mqtt::{Error, RaftNode};
-use serde::Serialize;
-use tokio::sync::{Mutex as AsyncMutex, mpsc, oneshot, watch};
+use tokio::sync::{Mutex as AsyncMutex, Notify, mpsc, oneshot, watch};
+use tokio::time::timeout;
 
 use crate::answer::Answer;
 use crate::failure::Failure;
 use crate::lock;
+use crate::message::{ConsumerOptions, MessageInfo};
 
 /// The most messages of a subscription in one answer.
 const BATCH: usize = 64;
@@ -39,37 +41,6 @@ impl Drop for Counted {
     }
 }
 
-/// A message from the broker.
-#[derive(Clone, Debug, Serialize)]
-#[allow(missing_docs)] // As in `Message`.
-pub struct MessageInfo {
-    pub topic: String,
-    pub payload: Data,
-    pub qos: u8,
-    pub retained: bool,
-    pub redelivered: bool,
-}
-
-impl From<Message> for MessageInfo {
-    fn from(message: Message) -> MessageInfo {
-        MessageInfo {
-            topic: message.topic,
-            payload: Data(message.payload),
-            qos: u8::from(message.qos == Qos::AtLeastOnce),
-            retained: message.retained,
-            redelivered: message.redelivered,
-        }
-    }
-}
-
-pub(crate) fn checked_qos(qos: Option<u8>) -> Result<Qos, Failure> {
-    match qos {
-        Some(0) => Ok(Qos::AtMostOnce),
-        Some(1) | None => Ok(Qos::AtLeastOnce),
-        Some(_) => Err(Failure::option("`qos` must be 0 or 1")),
-    }
-}
-
 /// Waits for at least one message. The list is empty once the subscription has ended.
 pub(crate) async fn next_batch(subscription: &mut Subscription) -> Vec<MessageInfo> {
     let first = subscription.next().await;
@@ -89,6 +60,8 @@ pub(crate) struct Consumer {
     events: AsyncMutex<mpsc::UnboundedReceiver<Result<Answer, Failure>>>,
     current: Arc<Mutex<Option<Delivery>>>,
     stop: watch::Sender<()>,
+    /// Whether the program has taken a delivery, and has not reported on it.
+    is_busy: watch::Sender<bool>,
 }
 
 /// The message that the program is handling.
@@ -103,21 +76,35 @@ struct Delivery {
 struct Courier {
     events: mpsc::UnboundedSender<Result<Answer, Failure>>,
     current: Arc<Mutex<Option<Delivery>>>,
+    timeout: Option<Duration>,
+    is_busy: watch::Receiver<bool>,
+    /// Ends the consumer if a handler ignores its timeout.
+    gives_up: Arc<Notify>,
 }
 
 impl Consumer {
-    pub(crate) fn start(node: RaftNode, name: String, filters: Vec<String>) -> Consumer {
+    pub(crate) fn start(
+        node: RaftNode,
+        name: String,
+        filters: Vec<String>,
+        options: ConsumerOptions,
+    ) -> Result<Consumer, Failure> {
+        let (timeout, options) = (options.timeout.map(|it| it.0), options.for_library()?);
+        let (is_busy, gives_up) = (watch::Sender::new(false), Arc::new(Notify::new()));
         let ((sender, events), (stop, mut stopped)) =
             (mpsc::unbounded_channel(), watch::channel(()));
         let current = Arc::default();
         let courier = Courier {
             events: sender.clone(),
             current: Arc::clone(&current),
+            timeout,
+            is_busy: is_busy.subscribe(),
+            gives_up: Arc::clone(&gives_up),
         };
         let mut count = 0;
-        let handler = move |message, out| {
+        let handler = move |messages, out| {
             count += 1;
-            courier.clone().deliver(count, message, out)
+            courier.clone().deliver(count, messages, out)
         };
         let consumer = Consumer {
             node: node.clone(),
@@ -125,16 +112,18 @@ impl Consumer {
             events: AsyncMutex::new(events),
             current,
             stop,
+            is_busy,
         };
         tokio::spawn(async move {
             tokio::select! {
                 // A verdict that came just before the stop still counts.
                 biased;
-                ended = node.consume(&name, filters, handler) => drop(sender.send(ended.map(|()| Answer::Nothing))),
+                ended = node.consume_batches(&name, filters, options, handler) => drop(sender.send(ended.map(|()| Answer::Nothing))),
                 _ = stopped.changed() => {}
+                () = gives_up.notified() => {}
             }
         });
-        consumer
+        Ok(consumer)
     }
 
     /// Returns the next delivery or cancellation, or nothing once the consumer has ended.
@@ -144,6 +133,10 @@ impl Consumer {
             match events.recv().await {
                 // It was cancelled while the program was busy.
                 Some(Ok(Answer::Delivery { delivery, .. })) if self.output(delivery).is_err() => {}
+                Some(Ok(delivery @ Answer::Delivery { .. })) => {
+                    self.is_busy.send_replace(true);
+                    return Ok(delivery);
+                }
                 event => return event.unwrap_or(Ok(Answer::Nothing)),
             }
         }
@@ -162,6 +155,7 @@ impl Consumer {
     }
 
     pub(crate) fn on_handled(&self, delivery: u64, error: Option<String>, cancelled: bool) {
+        self.is_busy.send_replace(false);
         if let Some(current) = lock(&self.current).take_if(|it| it.number == delivery) {
             let _ = current.verdict.send(error);
         } else if let Some(error) = error.filter(|_| !cancelled) {
@@ -179,13 +173,29 @@ impl Consumer {
 }
 
 impl Courier {
-    async fn deliver(self, number: u64, message: Message, out: Output) -> Result<(), Failure> {
+    async fn deliver(
+        mut self,
+        number: u64,
+        messages: Vec<Message>,
+        out: Output,
+    ) -> Result<(), Failure> {
         let _counted = Counted::new();
+        let timed_out = |limit| Failure::from(Error::from(MessagingError::HandlerTimedOut(limit)));
+        // A handler that blocks cannot be cancelled. Later messages must not use up their attempts unseen meanwhile.
+        if let Some(limit) = self.timeout
+            && timeout(FINISH_TIMEOUT, self.is_busy.wait_for(|it| !it))
+                .await
+                .is_err()
+        {
+            let _ = self.events.send(Err(timed_out(limit)));
+            self.gives_up.notify_one();
+            return std::future::pending().await;
+        }
         let (verdict, handled) = oneshot::channel();
         let event = Answer::Delivery {
             delivery: number,
             token: out.token().0,
-            message: message.into(),
+            messages: messages.into_iter().map(MessageInfo::from).collect(),
         };
         *lock(&self.current) = Some(Delivery {
             number,
@@ -193,7 +203,13 @@ impl Courier {
             verdict,
         });
         let _ = self.events.send(Ok(event));
-        match handled.await.map_err(|_| Error::Closed)? {
+        let verdict = match self.timeout {
+            Some(limit) => timeout(limit, handled)
+                .await
+                .map_err(|_| timed_out(limit))?,
+            None => handled.await,
+        };
+        match verdict.map_err(|_| Error::Closed)? {
             // The package raises the program's own error in place of this one.
             Some(error) => Err(Failure::new("UNEXPECTED", error)),
             None => Ok(()),

@@ -10,7 +10,7 @@ use raft_over_mqtt::Client;
 use raft_over_mqtt::config::WriteAccess;
 use raft_over_mqtt::coordination::{Contender, Progress};
 use raft_over_mqtt::kv::{KeyRange, Kv, LeaseId, Value, Write, Written};
-use raft_over_mqtt::messaging::PublishOptions;
+use raft_over_mqtt::messaging::LastWill;
 
 use crate::answer::{Answer, Change, Entry, Event, MemberInfo};
 use crate::candidate::{Entrant, Warn, must_give_way, stand};
@@ -19,7 +19,8 @@ use crate::data::{Millis, Sum};
 use crate::failure::Failure;
 use crate::handles::{Handle, Handles};
 use crate::lock;
-use crate::messaging::{Consumer, checked_qos, next_batch};
+use crate::message::{checked_qos, publish_options};
+use crate::messaging::{Consumer, next_batch};
 use crate::node::Node;
 use crate::request::{Operation, Request};
 use crate::session::Session;
@@ -53,6 +54,8 @@ pub(crate) async fn carry_out(
     };
     let kv = || handles.api(on).map(|api| timed(api.cluster().kv()));
     let writer = || fence.map_or_else(kv, |fence| handles.fenced(fence).map(timed));
+    // A handler must see its own writes, even if they are not committed yet.
+    let reader = || writer().or_else(|_| kv());
     let made = |handle| Ok((Answer::Handle { handle: number }, Some(handle)));
     let answer = match operation {
         Operation::Start { options } => {
@@ -118,6 +121,7 @@ pub(crate) async fn carry_out(
         Operation::Transfer { to } => {
             Answer::Text(handles.api(on)?.cluster().transfer(to.as_deref()).await?)
         }
+        Operation::Health => handles.node(on)?.raft.health().await?.into(),
         Operation::Members => {
             let members = kv()?.members().await?;
             Answer::Members {
@@ -142,7 +146,7 @@ pub(crate) async fn carry_out(
         }
         Operation::Add { key, delta } => Answer::Sum(Sum(writer()?.add(key.0, delta).await?)),
         Operation::Get { key } => {
-            let found = kv()?.get(key.0).await?;
+            let found = reader()?.get(key.0).await?;
             found.map_or(Answer::Nothing, |pair| Answer::Entry(pair.into()))
         }
         Operation::GetStale { key } => {
@@ -150,7 +154,7 @@ pub(crate) async fn carry_out(
             found.map_or(Answer::Nothing, |value| Answer::Data(Data(value.0)))
         }
         Operation::List { range } => {
-            let list = kv()?.list(range.into()).await?;
+            let list = reader()?.list(range.into()).await?;
             Answer::Listed {
                 revision: list.revision,
                 entries: list.pairs.into_iter().map(Entry::from).collect(),
@@ -303,17 +307,38 @@ pub(crate) async fn carry_out(
             qos,
             retain,
             delivery,
+            properties,
         } => {
-            let options = PublishOptions::default()
-                .qos(checked_qos(qos)?)
-                .retain(retain == Some(true));
+            let (options, properties) = (publish_options(qos, retain)?, properties.into());
             if let Some(delivery) = delivery {
                 let out = handles.consumer(on)?.output(delivery)?;
-                out.publish_with(topic, payload.0, options).await?;
+                out.publish_with_properties(topic, payload.0, options, properties)
+                    .await?;
             } else {
                 let messaging = handles.api(on)?.cluster().messaging();
-                messaging.publish_with(topic, payload.0, options).await?;
+                messaging
+                    .publish_with_properties(topic, payload.0, options, properties)
+                    .await?;
             }
+            Answer::Nothing
+        }
+        Operation::SetWill {
+            topic,
+            payload,
+            qos,
+            retain,
+            birth,
+        } => {
+            let mut will = LastWill::new(topic, payload.0, publish_options(qos, retain)?);
+            if let Some(birth) = birth {
+                will = will.birth(birth.0);
+            }
+            handles
+                .api(on)?
+                .cluster()
+                .messaging()
+                .set_will(will)
+                .await?;
             Answer::Nothing
         }
         Operation::Subscribe { filter, qos } => {
@@ -321,8 +346,12 @@ pub(crate) async fn carry_out(
             let subscription = messaging.subscribe_with(filter, checked_qos(qos)?).await?;
             return made(Handle::Subscription(Arc::new(subscription.into())));
         }
-        Operation::Consume { name, filters } => {
-            let consumer = Consumer::start(handles.node(on)?.raft.clone(), name, filters);
+        Operation::Consume {
+            name,
+            filters,
+            options,
+        } => {
+            let consumer = Consumer::start(handles.node(on)?.raft.clone(), name, filters, options)?;
             return made(Handle::Consumer(Arc::new(consumer)));
         }
         Operation::RemoveConsumer { name } => {

@@ -267,6 +267,7 @@ impl Options {
             true => RaftNode::elect(self.mqtt()?, id)?,
             false => RaftNode::initialize(self.mqtt()?, id),
         });
+        node = node.stall_timeout(self.stall_timeout());
         match &self.hand_over {
             None | Some(SwitchOr::Switch(true)) => {}
             Some(SwitchOr::Switch(false)) => node = node.hand_over(None),

@@ -5,6 +5,7 @@ use serde::Deserialize;
 
 use crate::candidate::CandidateOptions;
 use crate::data::{Millis, Range};
+use crate::message::{ConsumerOptions, PropertiesInfo};
 use crate::options::Options;
 use crate::session::Call;
 
@@ -55,6 +56,7 @@ pub(crate) enum Operation {
         to: Option<String>,
     },
     Members,
+    Health,
     /// A request of docs/mqtt-api.md.
     Json {
         request: String,
@@ -158,6 +160,15 @@ pub(crate) enum Operation {
         qos: Option<u8>,
         retain: Option<bool>,
         delivery: Option<u64>,
+        #[serde(flatten)]
+        properties: PropertiesInfo,
+    },
+    SetWill {
+        topic: String,
+        payload: Data,
+        qos: Option<u8>,
+        retain: Option<bool>,
+        birth: Option<Data>,
     },
     Subscribe {
         filter: String,
@@ -166,6 +177,7 @@ pub(crate) enum Operation {
     Consume {
         name: String,
         filters: Vec<String>,
+        options: ConsumerOptions,
     },
     RemoveConsumer {
         name: String,

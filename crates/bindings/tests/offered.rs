@@ -76,7 +76,7 @@ node.rs       get_stale           getStale
 node.rs       transfer            transfer
 node.rs       set_relinquish_timeout - a program that hangs gives up the lead at once, any other has the time
 node.rs       metrics             - for operators: the HTTP server of `mqraft` has them
-node.rs       cluster_facts       - for operators: `mqraft status` and the dashboard give the verdict
+node.rs       cluster_facts       health
 node.rs       allows_sessions     - as `opens_sessions`
 node.rs       election_timeout    electionTimeout
 node.rs       heartbeat_interval  heartbeatInterval
@@ -273,12 +273,26 @@ barrier.rs    reset_barrier       - as `barrier`
 messaging/client.rs   messaging       publish
 messaging/client.rs   publish         publish
 messaging/client.rs   publish_with    retain
+messaging/client.rs   publish_with_properties responseTopic
+messaging/client.rs   reply           reply
+messaging/client.rs   set_will        setWill
 messaging/client.rs   subscribe       subscribe
 messaging/client.rs   subscribe_with  qos
 messaging/client.rs   set_stderr_warnings stderrWarnings
 messaging/client.rs   close           close
 messaging/consumer.rs consume         consume
 messaging/consumer.rs remove_consumer removeConsumer
+messaging/consumer.rs consume_with    consume
+messaging/consumer.rs consume_batches consumeBatches
+messaging/options.rs  batch           batch
+messaging/options.rs  exactly_once    exactlyOnce
+messaging/options.rs  timeout         timeout
+messaging/options.rs  dead_letter     deadLetter
+messaging/options.rs  retained        retained
+messaging/options.rs  retain_as_published retainAsPublished
+messaging/options.rs  availability    availability
+health.rs     health              health
+health.rs     is_ok               ok
 observer.rs   start               - for fleets of thousands of small programs, which are not written in these languages
 ";
 
@@ -349,7 +363,15 @@ const PYTHON: [(&str, &str); 2] = [("signal", "lost"), ("change", "status")];
 #[test]
 fn python_has_the_same_names_in_its_own_spelling() {
     let package = root().join("packages/python/python/raft_over_mqtt");
-    let files = ["_kv.py", "_node.py", "_state.py", "errors.py"].map(|file| package.join(file));
+    let files = [
+        "_health.py",
+        "_kv.py",
+        "_message.py",
+        "_node.py",
+        "_state.py",
+        "errors.py",
+    ]
+    .map(|file| package.join(file));
     let text = files.map(|file| fs::read_to_string(file).expect("a file"));
     let text = text.concat();
     let words: Vec<&str> = text

@@ -228,8 +228,20 @@ export interface Watch extends AsyncIterableIterator<Change> {
   [Symbol.asyncDispose](): Promise<void>;
 }
 
+/** The properties of MQTT 5. With MQTT 3.1.1 they are neither sent nor received. */
+export interface Properties {
+  responseTopic?: string;
+  correlationData?: Data;
+  contentType?: string;
+  /** The seconds after which the broker drops the message. */
+  expiry?: number;
+  /** Names and values, as from `Object.entries`. */
+  userProperties?: [string, string][];
+}
+
 /** A message from the broker. */
-export interface Message {
+export interface Message extends Properties {
+  correlationData?: Buffer;
   topic: string;
   payload: Buffer;
   qos: 0 | 1;
@@ -239,10 +251,58 @@ export interface Message {
   redelivered: boolean;
 }
 
-export interface PublishOptions extends Cancel {
+export interface PublishOptions extends Cancel, Properties {
   /** 1 by default. */
   qos?: 0 | 1;
   retain?: boolean;
+}
+
+export interface WillOptions extends Pick<PublishOptions, 'qos' | 'retain' | 'signal'> {
+  /** Published on the same topic after each connect. Closing then publishes the will too. */
+  birth?: Data;
+}
+
+/** The options of a consumer, which docs/messaging.md explains. Use the same on every node. */
+export interface ConsumeOptions extends Cancel {
+  /** Commits the handler's writes through `out.kv` together with its messages, so that each counts once. Needs Mosquitto. */
+  exactlyOnce?: boolean;
+  /** The milliseconds after which a call counts as failed. Its `out.signal` is aborted, and its promise is left behind. */
+  timeout?: number;
+  /** The topic for messages that have failed too often. The consumer then goes on. */
+  deadLetter?: string;
+  /** How often a message is tried before it goes to `deadLetter`, 3 by default. */
+  attempts?: number;
+  /** Passes the retained messages first, each time that the consumer begins on a node. */
+  retained?: boolean;
+  /** Sets a message's `retained` if its publisher has. Needs MQTT 5. */
+  retainAsPublished?: boolean;
+  /** A topic that retains `online` while the consumer runs on some node, and `offline` otherwise. */
+  availability?: string;
+}
+
+/** A consumer, as the leader reports it. */
+export interface ConsumerStatus {
+  name: string;
+  state: 'running' | 'connecting' | 'unreachable' | 'stuck' | 'failed' | 'missing';
+  node: string | null;
+  /** How many messages the leader's process has handled. */
+  handled: number;
+  /** How many messages are known to be lost, under all leaders. */
+  lost: number;
+  /** The milliseconds since the leader last finished a message. */
+  idle: number | null;
+  problem: string | null;
+}
+
+export interface Health {
+  /** Whether nothing in the cluster needs attention. */
+  ok: boolean;
+  /** False while work on this node has failed, is stuck or cannot reach its session. Use it for a probe that restarts. */
+  nodeOk: boolean;
+  verdict: 'ok' | 'degraded' | 'down';
+  reason: string;
+  problems: string[];
+  consumers: ConsumerStatus[];
 }
 
 /** The messages that match one filter. Leaving a `for await` loop unsubscribes. */
@@ -261,11 +321,13 @@ export type Kv = Pick<RaftNode, 'put' | 'delete' | 'cas' | 'add' | 'get' | 'entr
 export interface Output {
   /** Queues a message. The one that is being handled is acknowledged only when the broker has accepted this one. */
   publish(topic: string, payload: Data, options?: PublishOptions): Promise<void>;
+  /** Publishes on the response topic of `request`, with its correlation data. */
+  reply(request: Message, payload: Data, options?: PublishOptions): Promise<void>;
   /** The keys. As with `publish`, a call that fails without being awaited fails the handler. */
   readonly kv: Kv;
   /** The leader's fencing token. */
   readonly token: number;
-  /** Aborted if the node loses the lead. The next leader then gets the same message. */
+  /** Aborted if the node loses the lead or the call times out. The message then comes again. */
   readonly signal: AbortSignal;
 }
 
@@ -372,8 +434,12 @@ declare class State<Events extends Record<keyof Events, unknown[]>> extends Even
   request(request: { op: string; [field: string]: unknown }, options?: Cancel): Promise<Record<string, unknown>>;
   /** Publishes an MQTT message, and with QoS 1 waits for the broker's acknowledgement, also through an outage. */
   publish(topic: string, payload: Data, options?: PublishOptions): Promise<void>;
+  /** Publishes on the response topic of `request`, with its correlation data. */
+  reply(request: Message, payload: Data, options?: PublishOptions): Promise<void>;
+  /** Sets the message that the broker publishes if this process dies or is cut off. */
+  setWill(topic: string, payload: Data, options?: WillOptions): Promise<void>;
   /** Subscribes to a topic filter. It misses what is published while the connection is down. */
-  subscribe(filter: string, options?: Omit<PublishOptions, 'retain'>): Promise<Subscription>;
+  subscribe(filter: string, options?: Pick<PublishOptions, 'qos' | 'signal'>): Promise<Subscription>;
   /** Hands the lead to a voter, or to the best one; returns the new leader. */
   transfer(to?: string, options?: Cancel): Promise<string>;
 }
@@ -469,8 +535,17 @@ export class RaftNode extends State<NodeEvents> {
     name: string,
     filters: string | string[],
     handler: (message: Message, out: Output) => unknown,
-    options?: Cancel,
+    options?: ConsumeOptions,
   ): Promise<void>;
+  /** Like {@link consume}, but passes all waiting messages to one call, up to `batch`, which is 100 by default. */
+  consumeBatches(
+    name: string,
+    filters: string | string[],
+    handler: (messages: Message[], out: Output) => unknown,
+    options?: ConsumeOptions & { batch?: number },
+  ): Promise<void>;
+  /** Asks all nodes, and judges the cluster and its consumers as `mqraft status` does. */
+  health(options?: Cancel): Promise<Health>;
   /** Deletes a consumer's session from the broker, with all messages that it has not handled. */
   removeConsumer(name: string, options?: Cancel): Promise<void>;
   /** Leaves the lead to any other node for `time` milliseconds, 60,000 by default. A later call replaces the time. */

@@ -3,14 +3,44 @@
 const { known } = require('./arguments.js');
 const { Calls } = require('./calls.js');
 const { ask, native } = require('./engine.js');
-const { RaftError, describe, isAbort } = require('./errors.js');
+const { RaftError, describe, isAbort, wrong } = require('./errors.js');
 const { handlerEnded, handlerStarts } = require('./handlers.js');
 
 /** @typedef {import('./index.js').Message} Message */
-/** @typedef {(message: Message, out: import('./index.js').Output) => unknown} Handler */
+/** @typedef {(messages: Message[], out: import('./index.js').Output) => unknown} Handler */
 /** @typedef {import('./state.js').State} State */
 /** @typedef {{ error: unknown, cancelled: boolean }} Failure */
-/** @typedef {{ delivery: number, token: number, message: Message }} Delivery */
+/** @typedef {{ delivery: number, token: number, messages: Message[] }} Delivery */
+/** @typedef {import('./index.js').ConsumeOptions} ConsumeOptions */
+
+const PUBLISH_OPTIONS = [
+  'qos',
+  'retain',
+  'responseTopic',
+  'correlationData',
+  'contentType',
+  'expiry',
+  'userProperties',
+];
+
+const CONSUME_OPTIONS = [
+  'exactlyOnce',
+  'timeout',
+  'deadLetter',
+  'attempts',
+  'retained',
+  'retainAsPublished',
+  'availability',
+];
+
+/**
+ * Returns the arguments of `publish` for a reply.
+ * @type {(request: Message, payload: unknown, options?: object) => [string, unknown, object]}
+ */
+function replyTo(request, payload, options) {
+  if (!request?.responseTopic) throw wrong('the message has no response topic, which needs MQTT 5 at both ends');
+  return [request.responseTopic, payload, { correlationData: request.correlationData, ...options }];
+}
 
 /** The messages that match one filter, as an async iterator. */
 class Subscription {
@@ -63,10 +93,11 @@ class Subscription {
 }
 
 /**
- * Runs the native consumer `on` to its end.
- * @type {(node: State, on: number, handler: Handler, signal?: AbortSignal) => Promise<void>}
+ * Runs a native consumer to its end.
+ * @type {(node: State, name: string, filters: string | string[], handler: Handler, options: ConsumeOptions) => Promise<void>}
  */
-async function consume(node, on, handler, signal) {
+async function consume(node, name, filters, handler, { signal, ...options }) {
+  const { handle: on } = await node._ask({ op: 'consume', name, filters: [filters].flat(), options }, { signal });
   const receive = () => ask({ op: 'receive', on }, { signal });
   let failure;
   try {
@@ -78,13 +109,15 @@ async function consume(node, on, handler, signal) {
       next.catch(() => {});
       await handlerStarts(on);
       signal?.throwIfAborted();
-      failure = await handle(node, on, event, handler, next);
+      const handling = handle(node, on, event, handler, next);
+      // A promise cannot be cancelled, so one that has timed out is left behind.
+      failure = await (options.timeout ? Promise.race([handling, next.then(() => undefined)]) : handling);
       // The caller's cancellation is not a failure of the handler.
       if (failure?.cancelled) signal?.throwIfAborted();
       const error = failure && describe(failure.error);
       await ask({ op: 'handled', on, delivery: event.delivery, error, cancelled: failure?.cancelled ?? false });
       // A signal also waits until a failure has been reported.
-      if (!failure) handlerEnded(on);
+      if (!failure || options.deadLetter) handlerEnded(on);
     }
   } catch (error) {
     throw failure && error?.code === 'UNEXPECTED' ? failure.error : error;
@@ -95,25 +128,30 @@ async function consume(node, on, handler, signal) {
 }
 
 /**
- * Calls the handler, and returns what it throws. If the `next` event comes first, the lead was lost.
+ * Calls the handler, and returns what it throws. If the `next` event comes first, the call was cancelled.
  * @type {(node: State, on: number, event: Delivery, handler: Handler, next: Promise<unknown>) => Promise<Failure | undefined>}
  */
-async function handle(node, on, { delivery, token, message }, handler, next) {
+async function handle(node, on, { delivery, token, messages }, handler, next) {
   // The message may have waited for a blocked event loop.
   if (!native().isHeld(on)) return;
   let running = new AbortController();
   next.then(
-    () => running?.abort(new RaftError({ code: 'LEASE_ENDED', message: 'the node no longer leads' })),
+    () =>
+      running?.abort(
+        new RaftError({ code: 'LEASE_ENDED', message: 'the node no longer leads, or the handler has timed out' }),
+      ),
     (error) => running?.abort(error),
   );
   const calls = new Calls();
   const publish = async (topic, payload, options) => {
-    const { signal, ...given } = known(options, ['qos', 'retain']);
+    const { signal, ...given } = known(options, PUBLISH_OPTIONS);
     await ask({ ...given, op: 'publish', on, delivery, topic, payload }, { signal });
   };
+  const reply = async (...args) => publish(...replyTo(...args));
   try {
-    await handler(message, {
+    await handler(messages, {
       publish: (...args) => calls.track(publish(...args)),
+      reply: (...args) => calls.track(reply(...args)),
       get kv() {
         return node._fenced({ on, delivery }, calls.track);
       },
@@ -128,4 +166,4 @@ async function handle(node, on, { delivery, token, message }, handler, next) {
   }
 }
 
-module.exports = { Subscription, consume };
+module.exports = { CONSUME_OPTIONS, PUBLISH_OPTIONS, Subscription, consume, replyTo };

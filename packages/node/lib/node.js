@@ -10,7 +10,7 @@ const {
 } = require('./arguments.js');
 const { ask, begin, end, keepAlive, native, tell } = require('./engine.js');
 const { RaftError, wrong } = require('./errors.js');
-const { consume } = require('./messaging.js');
+const { CONSUME_OPTIONS, consume } = require('./messaging.js');
 const { MQTTClient } = require('./mqtt-client.js');
 const { Claim, State, asyncDispose, whileHeld } = require('./state.js');
 
@@ -307,8 +307,20 @@ class RaftNode extends State {
   /** Calls `handler(message, out)` for each message while this node leads. If it throws, another node takes over. */
   async consume(name, filters, handler, options) {
     checkWork(handler);
-    const { handle } = await this._ask({ op: 'consume', name, filters: [filters].flat() }, options);
-    await consume(this, handle, handler, options?.signal);
+    if (options?.batch !== undefined) throw wrong('`consume` takes one message at a time: call `consumeBatches`');
+    const single = ([message], out) => handler(message, out);
+    await consume(this, name, filters, single, { ...known(options, CONSUME_OPTIONS), batch: 1 });
+  }
+
+  /** Like `consume`, but passes all waiting messages to one call, up to the option `batch`. */
+  async consumeBatches(name, filters, handler, options) {
+    checkWork(handler);
+    await consume(this, name, filters, handler, known(options, ['batch', ...CONSUME_OPTIONS]));
+  }
+
+  /** Judges the cluster and its consumers, as `mqraft status` does. */
+  async health(options) {
+    return this._ask({ op: 'health' }, options);
   }
 
   /** Deletes a consumer's session from the broker, with all messages that it has not handled. */

@@ -5,7 +5,7 @@ const { setTimeout: sleep } = require('node:timers/promises');
 const { checkEncoding, checkNoList, checkWork, jsonOf, kindOf, known } = require('./arguments.js');
 const { ask, claims, native, tell } = require('./engine.js');
 const { RaftError, describe, isAbort, wrong } = require('./errors.js');
-const { Subscription } = require('./messaging.js');
+const { PUBLISH_OPTIONS, Subscription, replyTo } = require('./messaging.js');
 const { load } = require('./native.js');
 const { checkBeforeTimers, checkedOnRead } = require('./waking.js');
 
@@ -250,7 +250,15 @@ class State extends EventEmitter {
   }
 
   async publish(topic, payload, options) {
-    await this._ask({ op: 'publish', topic, payload }, options, ['qos', 'retain']);
+    await this._ask({ op: 'publish', topic, payload }, options, PUBLISH_OPTIONS);
+  }
+
+  async reply(request, payload, options) {
+    await this.publish(...replyTo(request, payload, options));
+  }
+
+  async setWill(topic, payload, options) {
+    await this._ask({ op: 'setWill', topic, payload }, options, ['qos', 'retain', 'birth']);
   }
 
   async subscribe(filter, options) {

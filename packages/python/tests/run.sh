@@ -45,6 +45,6 @@ cp "$package/../../crates/node/tests/endings.txt" "$folder"
 cd "$folder"
 # As the oldest Python that pyproject.toml allows.
 mypy --strict --python-version 3.10 --package raft_over_mqtt
-mypy --strict --python-version 3.10 automation.py
+mypy --strict --python-version 3.10 automation.py writer.py
 # A test that waits for more than 2 minutes waits for good.
 pytest --quiet --no-header -p no:cacheprovider -o faulthandler_timeout=120 -o faulthandler_exit_on_timeout=true

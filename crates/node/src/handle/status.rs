@@ -12,7 +12,7 @@ use replica::PairStatus;
 #[derive(Clone, Debug, Default, PartialEq)]
 #[non_exhaustive]
 pub struct Status {
-    /// Whether the node is connected to at least one broker.
+    /// Whether the node is connected to at least one broker, or may work without one as the last voter of a pair.
     pub connected: bool,
     /// The node's brokers, in the order in which they were given.
     pub brokers: Vec<Broker>,

@@ -352,7 +352,7 @@ impl<'a> Inbox<'a> {
         if self.recorded.is_outdated {
             self.learn_dropped_filters(out).await;
             self.losses.report(|| out.kv(), false).await;
-            self.recorded.replace(self.consumer, out.publisher()).await;
+            self.recorded.replace(self.consumer, out).await;
         }
     }
 

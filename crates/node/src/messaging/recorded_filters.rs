@@ -1,11 +1,10 @@
 //! The topic filters of a consumer's session. MQTT has no way to ask the broker for them, so the cluster records them.
 
-use mqtt::Publisher;
 use replica::{Action, Transaction};
 use tokio::time::timeout;
 
 use super::consumer::Consumer;
-use super::filter;
+use super::{Output, filter};
 
 #[derive(Default)]
 pub(super) struct RecordedFilters {
@@ -53,7 +52,8 @@ impl RecordedFilters {
     }
 
     /// Unsubscribes from the dropped filters, and records the present ones.
-    pub(super) async fn replace(&mut self, consumer: &Consumer, publisher: &Publisher) {
+    pub(super) async fn replace(&mut self, consumer: &Consumer, out: &Output) {
+        let (publisher, kv) = (out.publisher(), out.kv());
         let dropped = self.dropped(consumer);
         for old in &dropped {
             if !consumer.filters.iter().any(|new| filter::covers(new, old)) {
@@ -64,7 +64,6 @@ impl RecordedFilters {
             }
         }
         publisher.unsubscribe_inherited(dropped);
-        let kv = consumer.node.kv();
         if timeout(kv.timeout(), publisher.flushed()).await.is_ok() {
             let filters = self.record.insert(consumer.filters.join("\0"));
             let put = Action::put(consumer.key(), filters.clone());

@@ -3,8 +3,10 @@
 Everything here is for `asyncio`; :mod:`raft_over_mqtt.sync` has the same for programs without it.
 """
 
+from ._health import ConsumerStatus, Health
 from ._kv import Data, Entry, Kv, Prefix, Transacted, Written
-from ._messaging import Message, Output, Subscription
+from ._message import ConsumeOptions, Message, Properties
+from ._messaging import Output, Subscription
 from ._native import generate_key
 from ._node import ActiveNode, HandOver, RaftClient, RaftNode, Status
 from ._state import Candidate, Change, Claim, Claiming, Member, Watch
@@ -38,12 +40,15 @@ __all__ = [
     "Claiming",
     "Closed",
     "Compacted",
+    "ConsumeOptions",
+    "ConsumerStatus",
     "Data",
     "DataDirError",
     "Entry",
     "FileError",
     "Full",
     "HandOver",
+    "Health",
     "Kv",
     "LeaseEnded",
     "Member",
@@ -53,6 +58,7 @@ __all__ = [
     "OptionError",
     "Output",
     "Prefix",
+    "Properties",
     "RaftClient",
     "RaftError",
     "RaftNode",

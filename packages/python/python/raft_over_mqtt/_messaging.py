@@ -7,26 +7,16 @@ import contextlib
 import inspect
 from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Callable
-from dataclasses import dataclass
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from ._bridge import Asked, Bridge
 from ._calls import Calls
 from ._handlers import handlers
 from ._kv import FencedKv, Kv
+from ._message import Message, Properties, message_of, native_keywords, reply_to
 
-
-@dataclass(frozen=True)
-class Message:
-    """A message from the broker."""
-
-    topic: str
-    payload: bytes
-    qos: int
-    #: Whether the broker had retained it from before the subscription.
-    retained: bool
-    #: Whether this or another node may already have handled it.
-    redelivered: bool
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
 
 
 class _Receiver:
@@ -77,7 +67,7 @@ class Subscription(_Receiver, AsyncIterator[Message]):
     async def __anext__(self) -> Message:
         """Wait for the next message. Cancelling the wait loses none."""
         if not self._messages:
-            self._messages.extend(Message(**message) for message in await self._receive() or ())
+            self._messages.extend(message_of(message) for message in await self._receive() or ())
         if not self._messages:
             raise StopAsyncIteration
         return self._messages.popleft()
@@ -108,10 +98,18 @@ class Output:
         """Whether the consumer still has its connection and the lead. If not, the message comes again."""
         return self._way.engine.is_held(self._delivery["on"])
 
-    async def publish(self, topic: str, payload: str | bytes, *, qos: int = 1, retain: bool = False) -> None:
+    async def publish(
+        self, topic: str, payload: str | bytes, *, qos: int = 1, retain: bool = False, **properties: Unpack[Properties]
+    ) -> None:
         """Queue a message. The one that is being handled is acknowledged only when the broker has accepted this one."""
-        call = self._way.ask("publish", topic=topic, payload=payload, qos=qos, retain=retain, **self._delivery)
+        more: dict[str, Any] = native_keywords(properties, Properties) | self._delivery
+        call = self._way.ask("publish", topic=topic, payload=payload, qos=qos, retain=retain, **more)
         await self._calls.track(call)
+
+    async def reply(self, request: Message, payload: str | bytes, **properties: Unpack[Properties]) -> None:
+        """Publish on the response topic of `request`, with its correlation data."""
+        topic, properties = reply_to(request, properties)
+        await self.publish(topic, payload, **properties)
 
 
 class Consumer(_Receiver):
@@ -119,10 +117,11 @@ class Consumer(_Receiver):
 
     _error: BaseException | None = None
 
-    def __init__(self, way: Bridge, handle: int, ask_node: Callable[..., Awaitable[Any]]) -> None:
-        """Wrap a native consumer of the node that `ask_node` asks."""
+    def __init__(self, way: Bridge, handle: int, ask_node: Callable[..., Awaitable[Any]], *, retries: bool) -> None:
+        """Wrap a native consumer of the node that `ask_node` asks. If it `retries`, an error does not end it."""
         super().__init__(way, handle)
         self._ask_node = ask_node
+        self._retries = retries
 
     async def _close(self) -> None:
         try:
@@ -130,13 +129,14 @@ class Consumer(_Receiver):
         finally:
             handlers.end(self)
 
-    async def next(self) -> tuple[Message, Output] | None:
-        """Wait for a message, or for the node to stop. Raises the handler's error if that has ended the consumer."""
+    async def next(self) -> tuple[list[Message], Output] | None:
+        """Wait for messages, or for the node to stop. Raises the handler's error if that has ended the consumer."""
         try:
             while (event := await self._receive()) is not None:
                 if "delivery" in event:
                     await handlers.start(self)
-                    return Message(**event["message"]), Output(self._way, self._handle, event, self._ask_node)
+                    messages = [message_of(it) for it in event["messages"]]
+                    return messages, Output(self._way, self._handle, event, self._ask_node)
                 handlers.end(self)
                 self._error = None
             return None
@@ -147,16 +147,16 @@ class Consumer(_Receiver):
 
     async def report(self, out: Output, error: BaseException | None, *, cancelled: bool = False) -> None:
         """Report how the handler has ended."""
-        self._error = error
+        self._error = None if self._retries else error
         await self._way.ask(
             "handled", error=None if error is None else repr(error), cancelled=cancelled, **out._delivery
         )
         # A signal also waits until a failure has been reported.
-        if error is None:
+        if self._error is None:
             handlers.end(self)
 
-    async def run(self, handler: Callable[[Message, Output], object]) -> None:
-        """Run `handler` for each message. An event that comes meanwhile means that the lead was lost."""
+    async def run(self, handler: Callable[[list[Message], Output], object]) -> None:
+        """Run `handler` for each batch. An event that comes meanwhile cancels it."""
         try:
             while delivery := await self.next():
                 task = asyncio.create_task(_call(handler, *delivery))
@@ -171,8 +171,8 @@ class Consumer(_Receiver):
             await self._close()
 
 
-async def _call(handler: Callable[[Message, Output], object], message: Message, out: Output) -> None:
+async def _call(handler: Callable[[list[Message], Output], object], messages: list[Message], out: Output) -> None:
     # The message may have waited for a blocked event loop.
-    if out.is_active and inspect.isawaitable(result := handler(message, out)):
+    if out.is_active and inspect.isawaitable(result := handler(messages, out)):
         await result
     await out._calls.finish()

@@ -9,13 +9,18 @@ import os
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from types import TracebackType
-from typing import Any, Literal, TypedDict, TypeVar
+from typing import TYPE_CHECKING, Any, Literal, TypedDict, TypeVar
 
 from ._arguments import check_callable, milliseconds, with_options_of
 from ._bridge import bridge, directories, hand_over_at_end, hiding_nothing
-from ._messaging import Consumer, Message, Output
+from ._health import Health, health_of
+from ._message import ConsumeOptions, Message, native_keywords
+from ._messaging import Consumer, Output
 from ._state import Claim, Claiming, State, is_failure, is_stray_cancellation, while_held
 from .errors import Closed, OptionError, RaftError, error_of
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
 
 T = TypeVar("T")
 
@@ -482,20 +487,50 @@ class RaftNode(State):
         return reporting()
 
     async def consume(
-        self, name: str, filters: str | Sequence[str], handler: Callable[[Message, Output], object]
+        self,
+        name: str,
+        filters: str | Sequence[str],
+        handler: Callable[[Message, Output], object],
+        **options: Unpack[ConsumeOptions],
     ) -> None:
         """Await `handler(message, out)` for each message, on the leader only, at least once and in order.
 
         This returns when the node stops. The handler is cancelled if the lead is lost, but a planned hand-over lets it
         finish. If it raises, so does this, and the next leader gets the same message.
+        :class:`ConsumeOptions` lists the options.
         """
         check_callable(handler, "handler")
-        await (await self._consumer(name, filters)).run(handler)
+        await (await self._consumer(name, filters, 1, options)).run(lambda messages, out: handler(messages[0], out))
 
-    async def _consumer(self, name: str, filters: str | Sequence[str]) -> Consumer:
+    async def consume_batches(
+        self,
+        name: str,
+        filters: str | Sequence[str],
+        handler: Callable[[list[Message], Output], object],
+        *,
+        batch: int | None = None,
+        **options: Unpack[ConsumeOptions],
+    ) -> None:
+        """Like :meth:`consume`, but pass all waiting messages to one call, up to `batch`, which is 100 by default."""
+        check_callable(handler, "handler")
+        await (await self._consumer(name, filters, batch, options)).run(handler)
+
+    async def _consumer(
+        self, name: str, filters: str | Sequence[str], batch: int | None, options: ConsumeOptions
+    ) -> Consumer:
         way, _ = self._running()
-        made = await self._ask("consume", name=name, filters=[filters] if isinstance(filters, str) else list(filters))
-        return Consumer(way, made["handle"], self._ask)
+        if "batch" in options:
+            raise OptionError("`consume` takes one message at a time: call `consume_batches`")
+        native = native_keywords(options, ConsumeOptions)
+        native.update(batch=batch, timeout=milliseconds(options.get("timeout"), "`timeout`"))
+        made = await self._ask(
+            "consume", name=name, filters=[filters] if isinstance(filters, str) else list(filters), options=native
+        )
+        return Consumer(way, made["handle"], self._ask, retries=options.get("dead_letter") is not None)
+
+    async def health(self) -> Health:
+        """Ask all nodes, and judge the cluster and its consumers as `mqraft status` does."""
+        return health_of(await self._ask("health"))
 
     async def remove_consumer(self, name: str) -> None:
         """Delete a consumer's session from the broker, with all messages that it has not handled."""

@@ -17,11 +17,14 @@ from ._arguments import check_callable, json_of, milliseconds
 from ._bridge import Asked, Bridge, hiding_nothing
 from ._kv import Data, Entry, FencedKv, Kv, Prefix, _range
 from ._log import log_line
+from ._message import Message, Properties, native_keywords, reply_to
 from ._messaging import Subscription
 from ._native import judge_work
 from .errors import Closed, LeaseEnded, OptionError, RaftError, error_of
 
 if TYPE_CHECKING:
+    from typing_extensions import Unpack
+
     from ._native import Failure
 
 T = TypeVar("T")
@@ -347,9 +350,27 @@ class State(Kv):
         way, handle = self._running()
         return await way.ask(op, on=handle, warn=lambda line: self._log(line, "warn", line), **request)
 
-    async def publish(self, topic: str, payload: Data, *, qos: int = 1, retain: bool = False) -> None:
+    async def publish(
+        self, topic: str, payload: Data, *, qos: int = 1, retain: bool = False, **properties: Unpack[Properties]
+    ) -> None:
         """Publish an MQTT message, and with QoS 1 wait for the broker's acknowledgement, also through an outage."""
-        await self._ask("publish", topic=topic, payload=payload, qos=qos, retain=retain)
+        await self._ask(
+            "publish", topic=topic, payload=payload, qos=qos, retain=retain, **native_keywords(properties, Properties)
+        )
+
+    async def reply(self, request: Message, payload: Data, **properties: Unpack[Properties]) -> None:
+        """Publish on the response topic of `request`, with its correlation data."""
+        topic, properties = reply_to(request, properties)
+        await self.publish(topic, payload, **properties)
+
+    async def set_will(
+        self, topic: str, payload: Data, *, qos: int = 1, retain: bool = False, birth: Data | None = None
+    ) -> None:
+        """Set the message that the broker publishes if this process dies or is cut off.
+
+        `birth` is published on the same topic after each connect. Closing then publishes the will too.
+        """
+        await self._ask("setWill", topic=topic, payload=payload, qos=qos, retain=retain, birth=birth)
 
     async def subscribe(self, filter: str, *, qos: int = 1) -> Subscription:
         """Subscribe to a topic filter. It misses what is published while the connection is down."""

@@ -22,16 +22,20 @@ import threading
 import time
 from collections.abc import Awaitable, Callable, Coroutine, Iterator, Mapping, Sequence
 from types import TracebackType
-from typing import Any, Generic, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
 from . import _kv, _messaging, _node, _state
 from ._arguments import check_plain_function, with_options_of
 from ._bridge import hand_over_at_end, hiding_nothing
+from ._health import Health
 from ._kv import Data, Entries, Entry, Prefix, Transacted, Written
-from ._messaging import Message
+from ._message import ConsumeOptions, Message, Properties
 from ._node import ActiveNode, Status
 from ._state import Change, Members
 from .errors import Closed, LeaseEnded, RaftError
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
 
 T = TypeVar("T")
 Of = TypeVar("Of", _node.RaftNode, _node.RaftClient)
@@ -317,9 +321,15 @@ class Output:
         """Whether the consumer still has its connection and the lead. Check it between the steps of long work."""
         return self._out.is_active
 
-    def publish(self, topic: str, payload: Data, *, qos: int = 1, retain: bool = False) -> None:
+    def publish(
+        self, topic: str, payload: Data, *, qos: int = 1, retain: bool = False, **properties: Unpack[Properties]
+    ) -> None:
         """Queue a message. This fails once the lead is lost."""
-        _wait(self._out.publish(topic, payload, qos=qos, retain=retain))
+        _wait(self._out.publish(topic, payload, qos=qos, retain=retain, **properties))
+
+    def reply(self, request: Message, payload: Data, **properties: Unpack[Properties]) -> None:
+        """Publish on the response topic of `request`, with its correlation data."""
+        _wait(self._out.reply(request, payload, **properties))
 
 
 class _State(Kv, Generic[Of]):
@@ -327,9 +337,24 @@ class _State(Kv, Generic[Of]):
 
     _inner: Of
 
-    def publish(self, topic: str, payload: Data, *, qos: int = 1, retain: bool = False) -> None:
+    def publish(
+        self, topic: str, payload: Data, *, qos: int = 1, retain: bool = False, **properties: Unpack[Properties]
+    ) -> None:
         """Publish an MQTT message, and with QoS 1 wait for the broker's acknowledgement, also through an outage."""
-        _wait(self._inner.publish(topic, payload, qos=qos, retain=retain))
+        _wait(self._inner.publish(topic, payload, qos=qos, retain=retain, **properties))
+
+    def reply(self, request: Message, payload: Data, **properties: Unpack[Properties]) -> None:
+        """Publish on the response topic of `request`, with its correlation data."""
+        _wait(self._inner.reply(request, payload, **properties))
+
+    def set_will(
+        self, topic: str, payload: Data, *, qos: int = 1, retain: bool = False, birth: Data | None = None
+    ) -> None:
+        """Set the message that the broker publishes if this process dies or is cut off.
+
+        `birth` is published on the same topic after each connect. Closing then publishes the will too.
+        """
+        _wait(self._inner.set_will(topic, payload, qos=qos, retain=retain, birth=birth))
 
     def subscribe(self, filter: str, *, qos: int = 1) -> Subscription:
         """Subscribe to a topic filter. It misses what is published while the connection is down."""
@@ -578,17 +603,39 @@ class RaftNode(_State[_node.RaftNode]):
         with _wait(self._inner._worker(gives_way=False)):
             return _while_held(self.leadership, work)
 
-    def consume(self, name: str, filters: str | Sequence[str], handler: Callable[[Message, Output], object]) -> None:
+    def consume(
+        self,
+        name: str,
+        filters: str | Sequence[str],
+        handler: Callable[[Message, Output], object],
+        **options: Unpack[ConsumeOptions],
+    ) -> None:
         """Call `handler` on this thread, as :meth:`raft_over_mqtt.RaftNode.consume`. It cannot be interrupted."""
         check_plain_function(handler, "handler")
-        consumer = _wait(self._inner._consumer(name, filters))
+        consumer = _wait(self._inner._consumer(name, filters, 1, options))
+        self._run(consumer, lambda messages, out: handler(messages[0], out))
+
+    def consume_batches(
+        self,
+        name: str,
+        filters: str | Sequence[str],
+        handler: Callable[[list[Message], Output], object],
+        *,
+        batch: int | None = None,
+        **options: Unpack[ConsumeOptions],
+    ) -> None:
+        """Like :meth:`consume`, but pass all waiting messages to one call, up to `batch`, which is 100 by default."""
+        check_plain_function(handler, "handler")
+        self._run(_wait(self._inner._consumer(name, filters, batch, options)), handler)
+
+    def _run(self, consumer: _messaging.Consumer, handler: Callable[[list[Message], Output], object]) -> None:
         self._consuming.add(threading.get_ident())
         try:
             while delivery := _wait(consumer.next()):
-                message, out = delivery
+                messages, out = delivery
                 try:
                     if out.is_active:
-                        handler(message, Output(out))
+                        handler(messages, Output(out))
                 except Exception as error:
                     _wait(consumer.report(out, error))
                 else:
@@ -596,6 +643,10 @@ class RaftNode(_State[_node.RaftNode]):
         finally:
             self._consuming.discard(threading.get_ident())
             _end(consumer._close())
+
+    def health(self) -> Health:
+        """Ask all nodes, and judge the cluster and its consumers as `mqraft status` does."""
+        return _wait(self._inner.health())
 
     def remove_consumer(self, name: str) -> None:
         """Delete a consumer's session from the broker, with all messages that it has not handled."""

@@ -1,0 +1,135 @@
+//! Messages, and the options for publishing and consuming them, as another language has them.
+
+use raft_over_mqtt::__private::Data;
+use raft_over_mqtt::messaging::{ConsumeOptions, Message, Properties, PublishOptions, Qos};
+use serde::{Deserialize, Serialize};
+
+use crate::data::Millis;
+use crate::failure::Failure;
+
+const DEFAULT_ATTEMPTS: u32 = 3;
+
+/// A message from the broker.
+#[derive(Clone, Debug, Serialize)]
+#[allow(missing_docs)] // As in `Message`.
+pub struct MessageInfo {
+    pub topic: String,
+    pub payload: Data,
+    pub qos: u8,
+    pub retained: bool,
+    pub redelivered: bool,
+    #[serde(flatten)]
+    properties: PropertiesInfo,
+}
+
+impl From<Message> for MessageInfo {
+    fn from(message: Message) -> MessageInfo {
+        MessageInfo {
+            topic: message.topic,
+            payload: Data(message.payload),
+            qos: u8::from(message.qos == Qos::AtLeastOnce),
+            retained: message.retained,
+            redelivered: message.redelivered,
+            properties: message.properties.into(),
+        }
+    }
+}
+
+pub(crate) fn checked_qos(qos: Option<u8>) -> Result<Qos, Failure> {
+    match qos {
+        Some(0) => Ok(Qos::AtMostOnce),
+        Some(1) | None => Ok(Qos::AtLeastOnce),
+        Some(_) => Err(Failure::option("`qos` must be 0 or 1")),
+    }
+}
+
+pub(crate) fn publish_options(
+    qos: Option<u8>,
+    retain: Option<bool>,
+) -> Result<PublishOptions, Failure> {
+    Ok(PublishOptions::default()
+        .qos(checked_qos(qos)?)
+        .retain(retain == Some(true)))
+}
+
+/// The properties of MQTT 5. Those that a message lacks are left out.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct PropertiesInfo {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    response_topic: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    correlation_data: Option<Data>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    content_type: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    expiry: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    user_properties: Option<Vec<(String, String)>>,
+}
+
+impl From<Properties> for PropertiesInfo {
+    fn from(it: Properties) -> PropertiesInfo {
+        PropertiesInfo {
+            response_topic: it.response_topic,
+            correlation_data: it.correlation_data.map(Data),
+            content_type: it.content_type,
+            expiry: it.expiry_seconds,
+            user_properties: Some(it.user_properties).filter(|it| !it.is_empty()),
+        }
+    }
+}
+
+impl From<PropertiesInfo> for Properties {
+    fn from(it: PropertiesInfo) -> Properties {
+        Properties {
+            response_topic: it.response_topic,
+            correlation_data: it.correlation_data.map(|it| it.0),
+            content_type: it.content_type,
+            expiry_seconds: it.expiry,
+            user_properties: it.user_properties.unwrap_or_default(),
+        }
+    }
+}
+
+/// The options of a consumer.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct ConsumerOptions {
+    batch: Option<usize>,
+    exactly_once: Option<bool>,
+    pub(crate) timeout: Option<Millis>,
+    dead_letter: Option<String>,
+    attempts: Option<u32>,
+    retained: Option<bool>,
+    retain_as_published: Option<bool>,
+    availability: Option<String>,
+}
+
+impl ConsumerOptions {
+    /// Returns all but the timeout, which must not run while the program is still in an earlier call.
+    pub(crate) fn for_library(self) -> Result<ConsumeOptions, Failure> {
+        if self.timeout.is_some_and(|it| it.0.is_zero()) {
+            return Err(Failure::option("`timeout` must be longer than zero"));
+        }
+        let mut options = ConsumeOptions::default()
+            .exactly_once(self.exactly_once == Some(true))
+            .retained(self.retained == Some(true))
+            .retain_as_published(self.retain_as_published == Some(true));
+        if let Some(limit) = self.batch {
+            options = options.batch(limit);
+        }
+        if let Some(topic) = self.availability {
+            options = options.availability(topic);
+        }
+        match (self.dead_letter, self.attempts) {
+            (Some(topic), attempts) => {
+                Ok(options.dead_letter(topic, attempts.unwrap_or(DEFAULT_ATTEMPTS)))
+            }
+            (None, Some(_)) => Err(Failure::option(
+                "`attempts` needs a dead-letter topic, for the messages that use them up",
+            )),
+            (None, None) => Ok(options),
+        }
+    }
+}

@@ -1,0 +1,72 @@
+// The options of a consumer, the health of its cluster, and the example that uses them.
+
+const assert = require('node:assert/strict');
+const path = require('node:path');
+const { after, describe, test } = require('node:test');
+const { RaftClient, RaftNode } = require('node-raft-over-mqtt');
+const { endAll, mosquitto, run, until } = require('./support.js');
+
+after(endAll);
+
+const next = async (subscription) => (await subscription.next()).value;
+const nextText = async (subscription) => `${(await next(subscription)).payload}`;
+const subscribed = (node) => until('the subscription', () => node.get('_/consumer/test').catch(() => {}), 60_000);
+
+async function loneNode(t, name) {
+  const node = await RaftNode.elect((await mosquitto()).url, name, { stderrWarnings: false });
+  t.after(() => node.stop());
+  return node;
+}
+
+describe('consumer options', { concurrency: true, timeout: 120_000 }, () => {
+  test('a call that never ends becomes a dead letter, and its writes do not count', async (t) => {
+    const node = await loneNode(t, 'counter');
+    const handler = async (messages, { kv }) => {
+      const sum = await kv.add('total', messages.length);
+      assert.equal(await kv.get('total', 'utf8'), `${sum}`);
+      if (messages.some(({ payload }) => `${payload}` === 'hang')) await new Promise(() => {});
+    };
+    node.consumeBatches('test', 'in', handler, { exactlyOnce: true, timeout: 2_000, deadLetter: 'dead', attempts: 2 });
+    const [letters] = await Promise.all([node.subscribe('dead'), subscribed(node)]);
+    await Promise.all(['1', 'hang', '1'].map((payload) => node.publish('in', payload)));
+    assert.match(JSON.parse(await nextText(letters)).cause, /timeout of 2s/);
+    await until('two messages', async () => (await node.health()).consumers[0]?.handled === 2);
+    assert.equal(await node.get('total', 'utf8'), '2');
+    const { ok, nodeOk, consumers } = await node.health();
+    assert.deepEqual([ok, nodeOk, consumers[0].node, consumers[0].lost], [true, true, 'counter', 0]);
+  });
+
+  test('a reply has its properties, a will its birth, and wrong options are refused', async (t) => {
+    const node = await loneNode(t, 'service');
+    node.consume('test', 'in', (it, out) => out.reply(it, it.contentType, { userProperties: it.userProperties }));
+    const [replies] = await Promise.all([node.subscribe('replies'), subscribed(node)]);
+    const kept = { correlationData: Buffer.from([255]), userProperties: [['unit', 'kWh']] };
+    await node.publish('in', '', { responseTopic: 'replies', contentType: 'text/plain', expiry: 600, ...kept });
+    const { payload, correlationData, userProperties } = await next(replies);
+    assert.deepEqual([`${payload}`, { correlationData, userProperties }], ['text/plain', kept]);
+    await node.setWill('replies', 'gone', { birth: 'here' });
+    assert.equal(await nextText(replies), 'here');
+    for (const options of [{ attempts: 2 }, { batch: 2 }, { deadLetter: '#' }, { timeout: 0 }]) {
+      await assert.rejects(node.consume('other', 'in', assert.fail, options), { code: 'OPTION' });
+    }
+  });
+
+  test('the automation knows the mode after a kill, and is offline after the last', async (t) => {
+    const broker = await mosquitto();
+    const client = await RaftClient.connect({ broker: broker.url, insecure: true });
+    t.after(() => client.close());
+    const [status, light] = await Promise.all(
+      ['home/lights/status', 'home/hall/light'].map((it) => client.subscribe(it)),
+    );
+    await client.publish('home/mode', 'night', { retain: true });
+    const copies = ['pi-0', 'pi-1'].map((name) => run(path.join(__dirname, 'automation.js'), [broker.url, name]));
+    assert.equal(await nextText(status), 'online');
+    const leader = Number((await client.members()).leader.at(-1));
+    copies[leader].child.kill('SIGKILL');
+    assert.equal(await nextText(status), 'offline');
+    await client.publish('home/hall/motion', 'on');
+    assert.deepEqual([await nextText(status), await nextText(light)], ['online', 'on']);
+    copies[1 - leader].child.kill('SIGKILL');
+    assert.equal(await nextText(status), 'offline');
+  });
+});

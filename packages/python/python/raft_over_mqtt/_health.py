@@ -1,0 +1,44 @@
+"""The result of `RaftNode.health`."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Any
+
+
+@dataclass(frozen=True)
+class ConsumerStatus:
+    """A consumer, as the leader reports it."""
+
+    name: str
+    #: `running`, `connecting`, `unreachable`, `stuck`, `failed` or `missing`.
+    state: str
+    node: str | None
+    #: How many messages the leader's process has handled.
+    handled: int
+    #: How many messages are known to be lost, under all leaders.
+    lost: int
+    #: The seconds since the leader last finished a message.
+    idle: float | None
+    problem: str | None
+
+
+@dataclass(frozen=True)
+class Health:
+    """The verdict of `mqraft status` on the cluster, and its consumers."""
+
+    #: Whether nothing in the cluster needs attention.
+    ok: bool
+    #: False while work on this node has failed, is stuck or cannot reach its session. Use it for a probe that restarts.
+    node_ok: bool
+    #: `ok`, `degraded` or `down`.
+    verdict: str
+    reason: str
+    problems: list[str]
+    consumers: list[ConsumerStatus]
+
+
+def health_of(native: dict[str, Any]) -> Health:
+    """Convert the answer of the native part."""
+    consumers = [ConsumerStatus(**{**it, "idle": it["idle"] and it["idle"] / 1_000}) for it in native.pop("consumers")]
+    return Health(node_ok=native.pop("nodeOk"), consumers=consumers, **native)

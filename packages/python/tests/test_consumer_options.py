@@ -1,0 +1,85 @@
+"""The options of a consumer, the health of its cluster, and the example that uses them."""
+
+import asyncio
+import contextlib
+import json
+import sqlite3
+import subprocess
+import sys
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import pytest
+from conftest import until
+from raft_over_mqtt import OptionError, RaftError, RaftNode, sync
+
+
+def test_an_exact_consumer_replies_with_properties(own_broker, tmp_path):
+    async def answer(request, out):
+        await out.kv.add("total", 1)
+        await out.reply(request, await out.kv.get("total"), user_properties=request.user_properties)
+
+    async def main():
+        async with RaftNode(own_broker.url, "a", voters=["a"], data_dir=tmp_path / "a", insecure=True) as node:
+            with pytest.raises(OptionError, match="exactly_once"):
+                await node.consume("test", "in", answer, exact=True)
+            consuming = asyncio.create_task(node.consume("test", "in", answer, exactly_once=True))
+            await anext(node.watch("_/consumer/test", current=True))
+            replies = await node.subscribe("out")
+            await node.publish("in", "", response_topic="out", correlation_data=b"7", user_properties=[("a", "b")])
+            reply = await anext(replies)
+            assert (reply.payload, reply.correlation_data, reply.user_properties) == (b"1", b"7", (("a", "b"),))
+            await node.set_will("out", "gone", birth="here")
+            assert (await anext(replies)).payload == b"here"
+        await consuming
+
+    asyncio.run(asyncio.wait_for(main(), 60))
+
+
+def test_a_blocked_handler_uses_up_only_the_attempts_of_its_own_message(own_broker, tmp_path):
+    answered = threading.Event()
+    options = {"voters": ["a"], "data_dir": tmp_path / "a", "insecure": True, "stall_timeout": 3}
+    with ThreadPoolExecutor() as pool, sync.RaftNode(own_broker.url, "a", **options) as node:
+        pool.submit(node.consume, "test", "in", lambda *_: answered.wait(60), timeout=1, dead_letter="dead", attempts=1)
+        until("the subscription", lambda: node.get("_/consumer/test"))
+        letters = node.subscribe("dead")
+        for payload in "123":
+            node.publish("in", payload)
+        assert json.loads(next(letters).payload)["payload"] == "1"
+        until("it is reported as stuck", lambda: not node.health().node_ok)
+        answered.set()
+        until("the others are handled", lambda: (it := node.health()).ok and it.consumers[0].handled == 2)
+
+
+def test_the_writer_stores_each_reading_once_through_kills(own_broker, tmp_path):
+    path = tmp_path / "readings.db"
+    command = [sys.executable, Path(__file__).parent / "writer.py", own_broker.url]
+    copies = {name: subprocess.Popen([*command, name, path]) for name in "abc"}
+
+    def leader():
+        with contextlib.suppress(RaftError):
+            return client.get("_/consumer/writer") and client.members().leader
+
+    def rows():
+        with contextlib.closing(sqlite3.connect(path)) as database:
+            return database.execute("SELECT count(*) FROM readings").fetchone()[0]
+
+    try:
+        with sync.RaftClient(own_broker.url, insecure=True) as client:
+            letters = client.subscribe("dead/writer")
+            for first in (0, 300):
+                name = until("a consumer", leader, 60)
+                for time in range(first, first + 300):
+                    if time == first + 150:
+                        copies[name].kill()
+                        copies[name].wait()
+                    client.publish("sensors/hall", json.dumps({"time": time, "value": 1}))
+                copies[name] = subprocess.Popen([*command, name, path])
+                until("all readings", lambda first=first: rows() == first + 300, 60)
+            client.publish("sensors/hall", "nonsense")
+            assert "JSONDecodeError" in json.loads(next(letters).payload)["cause"]
+    finally:
+        for copy in copies.values():
+            copy.kill()
+            copy.wait()
