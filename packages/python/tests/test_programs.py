@@ -26,9 +26,14 @@ def python(tmp_path):
     """Runs Python with these arguments; `lines` has what it has printed."""
     started = []
 
-    def start(*arguments):
+    def start(*arguments, stderr=None):
         process = subprocess.Popen(
-            [sys.executable, *arguments], cwd=tmp_path, stdout=subprocess.PIPE, text=True, start_new_session=True
+            [sys.executable, *arguments],
+            cwd=tmp_path,
+            stdout=subprocess.PIPE,
+            stderr=stderr,
+            text=True,
+            start_new_session=True,
         )
         process.lines = []
         threading.Thread(target=lambda: [process.lines.append(line) for line in process.stdout], daemon=True).start()
@@ -103,9 +108,26 @@ def test_flask_has_a_node_before_and_after_a_reload(readme, python, tmp_path):
 @pytest.mark.parametrize(
     "server", ["gunicorn --preload --bind unix:socket wsgiref.simple_server:demo_app", "uvicorn --uds socket web:app"]
 )
-def test_one_of_several_workers_runs_the_job(readme, python, server):
+def test_one_of_several_workers_runs_the_job_despite_outages_and_errors(readme, python, server, tmp_path):
+    for recipe in (tmp_path / "gunicorn.conf.py", tmp_path / "web.py"):
+        recipe.write_text(recipe.read_text().replace('print(f"job', 'os.stat("database"); print(f"job'))
+
+    def serves():
+        with contextlib.suppress(OSError), socket.socket(socket.AF_UNIX) as web:
+            web.settimeout(5)
+            web.connect(str(tmp_path / "socket"))
+            web.sendall(b"GET / HTTP/1.0\r\nHost: localhost\r\n\r\n")
+            return web.recv(4096).startswith(b"HTTP/")
+
+    readme.stop()
+    log = tmp_path / "log"
+    with log.open("w") as stderr:
+        workers = python("-m", *server.split(), "--workers", "2", "--log-level", "warning", stderr=stderr)
+    until("it serves without a broker", serves, 40)
+    readme.start()
     python("node.py")
-    workers = python("-m", *server.split(), "--workers", "2")
+    until("a worker has failed twice", lambda: log.read_text().count("\nFileNotFoundError") > 2, 40)
+    (tmp_path / "database").touch()
     assert next_line(workers) == next_line(workers)
     readme.stop()
     readme.start()
