@@ -62,6 +62,13 @@ async function running(cluster, signal) {
 /** @type {(line: string) => string} A line without the numbers that differ from one attempt to the next. */
 const gist = (line) => line.replace(/\d+/g, '');
 
+/** The most characters in a status. A longer one would run across the neighbouring nodes. */
+const MAX_STATUS = 40;
+
+/** @type {(text: string) => string} */
+const shorten = (text) =>
+  text.length > MAX_STATUS ? `${text.slice(0, MAX_STATUS).replace(/\W*\s\S*$|.$/, '')}…` : text;
+
 /**
  * Shows the cluster's problem as the node's status, and without one `usual()`. What is active stays green. Returns
  * the function that shows it anew; Node-RED is told only of changes.
@@ -70,7 +77,7 @@ function showing(node, cluster, usual = () => ({})) {
   const status = node.status.bind(node);
   let shown;
   node.status = (now) => {
-    if (JSON.stringify(now) !== shown) status(now);
+    if (JSON.stringify(now) !== shown) status(now.text ? { ...now, text: shorten(now.text) } : now);
     shown = JSON.stringify(now);
   };
   const show = () => {

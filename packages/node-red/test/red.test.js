@@ -32,10 +32,12 @@ async function instance(name, broker, change = () => {}, stores = '{}') {
   const cluster = flow.find((node) => node.type === 'raft-cluster');
   cluster.broker = broker;
   change(flow, cluster);
-  // Beside what the example does: each instance writes down what it is told of its lead.
+  // Beside what the example does: each instance writes down that it acts, and what it is told of its lead.
   const leader = flow.find((node) => node.type === 'raft-leader');
   flow.push({ id: 'told', type: 'raft-put', z: leader.z, cluster: cluster.id, key: `told/${name}`, wires: [[]] });
   leader.wires[1].push('told');
+  flow.push({ id: 'acting', type: 'raft-put', z: leader.z, cluster: cluster.id, key: 'acts', wires: [[]] });
+  leader.wires[0].push('acting');
   fs.writeFileSync(path.join(dir, 'flows.json'), JSON.stringify(flow));
   fs.writeFileSync(path.join(dir, 'settings.js'), settings(stores));
   fs.writeFileSync(
@@ -285,7 +287,9 @@ function standIn(events = new EventEmitter(), userDir = temporary()) {
   require('node-red-contrib-raft-over-mqtt/raft.js')({
     events,
     settings: { userDir },
-    nodes: { createNode, registerType, getNode: (id) => nodes[id] },
+    nodes: { createNode, registerType, getNode: (id) => nodes[id], eachNode() {} },
+    httpAdmin: { get() {}, post() {} },
+    auth: { needsPermission() {} },
   });
   return (type, config) => new types[type](config);
 }
@@ -440,7 +444,7 @@ test('a problem is logged once, and every node shows it', async (t) => {
   events.emit('flows:started');
   const show = (all, text) => until(`all show ${text}`, () => all.every(({ shown }) => text.test(shown.text)));
   await show(nodes, /no connection to the broker/);
-  await show(others, /no broker: choose/);
+  await show(others, /^no broker: choose the MQTT settings of…$/);
   await until('it is logged', () => cluster.warnings.length > 0);
   await broker.start();
   await show(nodes, /waits for y/);
