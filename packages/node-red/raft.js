@@ -2,8 +2,10 @@
 
 const { hostname } = require('node:os');
 const { checkBindings, runtime } = require('./context/flows.js');
+const { checkClientIds, serveEditor } = require('./nodes/admin.js');
 const { member } = require('./nodes/cluster.js');
 const { waiting } = require('./nodes/common.js');
+const { consume, done, publish } = require('./nodes/consumer.js');
 const { election } = require('./nodes/election.js');
 const { get, put } = require('./nodes/keys.js');
 const { leader } = require('./nodes/leader.js');
@@ -24,7 +26,7 @@ module.exports = (RED) => {
     credentials: { clusterKey: { type: 'password' }, username: { type: 'text' }, password: { type: 'password' } },
   });
 
-  for (const [type, setUp] of Object.entries({ leader, election, lock, get, put, watch })) {
+  for (const [type, setUp] of Object.entries({ consume, leader, election, lock, get, put, watch })) {
     RED.nodes.registerType(`raft-${type}`, function Node(config) {
       RED.nodes.createNode(this, config);
       const cluster = RED.nodes.getNode(config.cluster);
@@ -33,9 +35,19 @@ module.exports = (RED) => {
     });
   }
 
+  // These find their consumer through the message, so they need no cluster.
+  for (const [type, setUp] of Object.entries({ publish, done })) {
+    RED.nodes.registerType(`raft-${type}`, function Node(config) {
+      RED.nodes.createNode(this, config);
+      setUp(this, config);
+    });
+  }
+
+  serveEditor(RED);
   RED.events.on('flows:started', () => {
     for (const begin of waiting) begin();
     waiting.clear();
     checkBindings();
+    checkClientIds(RED);
   });
 };

@@ -2,22 +2,43 @@
 
 const { EventEmitter, once } = require('node:events');
 const { hostname } = require('node:os');
+const { setTimeout: sleep } = require('node:timers/promises');
 const { RaftNode } = require('node-raft-over-mqtt');
 const { ClusterContext } = require('../context/flows.js');
 const { delayFlows } = require('../context/startup.js');
 const { optionsOf } = require('../options.js');
 const { gist, persist, running } = require('./common.js');
 const { Keys } = require('./keys.js');
+const { Work } = require('./work.js');
 
 /** Why a member cannot start or go on, where that may pass: a disk that is full or not there yet, say. */
 const PASSING = new Set(['FILE', 'BROKER', 'DATA_DIR']);
 
+/** How long a consumer's last message may take from the library to its handler in a hand-over, in milliseconds. */
+const IN_TRANSIT = 100;
+
 /** The lead as flows see it where the leader has a context store: it begins once the context is loaded. */
 class LeadWithContext extends EventEmitter {
   #claim;
+  /** The token of the latest lead for which the context was loaded. */
+  #loadedToken = -1;
+  /** @type {Set<Promise<void>> | undefined} The consumers' messages in the flows, once there has been one. */
+  #handling;
 
   isLeader() {
     return this.#claim?.isHeld ?? false;
+  }
+
+  /**
+   * Handles a consumer's message after the context is loaded, and before its last changes are stored.
+   * @type {(out: import('node-raft-over-mqtt').Output, handle: () => Promise<void>) => Promise<void>}
+   */
+  async around({ token, signal }, handle) {
+    while (this.#loadedToken < token) await once(this, 'leader', { signal });
+    const handled = handle();
+    this.#handling ??= new Set();
+    this.#handling.add(handled);
+    await handled.finally(() => this.#handling.delete(handled));
   }
 
   /** Holds the lead whenever the member has it, so that a hand-over waits for the last changes. */
@@ -28,10 +49,12 @@ class LeadWithContext extends EventEmitter {
       const lost = AbortSignal.any([signal, claim.signal]);
       const lead = async () => {
         this.#claim = claim;
+        this.#loadedToken = claim.token;
         this.emit('leader', claim.token);
         if (!lost.aborted) await once(lost, 'abort');
         this.#claim = undefined;
         this.emit('follower');
+        if (this.#handling) await sleep(IN_TRANSIT).then(() => Promise.allSettled(this.#handling));
       };
       await cluster.stores.during(undefined, claim, lost, lead).finally(() => claim.release().catch(() => {}));
     }
@@ -70,6 +93,7 @@ function member(RED, node, config) {
     if (!status) return stopped?.message ?? 'starting';
     if (!status.connected) return 'no connection to the broker';
     if (status.missingVoters.length > 0) return `waits for ${status.missingVoters.join(', ')}`;
+    if (!status.leader && status.trouble) return 'no leader: see the cluster settings';
     return status.trouble ?? (status.leader ? undefined : 'no leader');
   };
   /** The locks that messages hold, by `msg.lock`. */
@@ -110,6 +134,8 @@ function member(RED, node, config) {
       Promise.race([loaded, node.started.then(() => once(raft, 'stop'))]).catch(() => {}),
     );
   node.lead = node.stores.followsLeader ? new LeadWithContext().setMaxListeners(0) : raft;
+  node.withContext = (out, handle) => (node.lead === raft ? handle() : node.lead.around(out, handle));
+  node.work = new Work(RED, node, stop.signal);
   const leading = node.stores.followsLeader && persist(node, stop.signal, () => node.lead.keep(node, stop.signal));
   node.on('close', (done) => {
     stop.abort();

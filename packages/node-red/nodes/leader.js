@@ -6,6 +6,7 @@ const { showing, waiting } = require('./common.js');
 function leader(node, _config, cluster) {
   const { raft, lead } = cluster;
   cluster.stores.addGate(node);
+  cluster.work.add(node, { isGate: true });
   const show = showing(node, cluster, () => {
     if (lead.isLeader()) return { fill: 'green', shape: 'dot', text: 'leads' };
     const leader = raft.status()?.leader;

@@ -73,7 +73,7 @@ async function nodeRed(t, { cluster, store, nodes = [], inputs = [], dir = insta
     await until('it is deployed', () => starts() > before);
   };
   const received = (id, payloads) => has(`flow.get('${id}', 'memory')`, payloads);
-  return { dir, pid: red.child.pid, end, logged, run: evaluate, has, received, deploy };
+  return { dir, port, pid: red.child.pid, end, logged, run: evaluate, has, received, deploy };
 }
 
 module.exports = { node, nodeRed, sink };
