@@ -70,8 +70,10 @@ impl Stalls {
 
     /// Records a contact. Returns the one before it, if that is over: because this one is newer, or of another leader.
     fn on_contact(&mut self, contact: LeaderContact) -> Option<LeaderContact> {
-        let is_known =
-            |latest: LeaderContact| latest.process == contact.process && latest.at >= contact.at;
+        // A node that gets the lead back still has the last heartbeat of its earlier term.
+        let is_known = |latest: LeaderContact| {
+            latest.at > contact.at || latest.at == contact.at && latest.process == contact.process
+        };
         match self.latest.is_some_and(is_known) {
             true => None,
             false => self.latest.replace(contact),
