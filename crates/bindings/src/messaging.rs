@@ -8,11 +8,11 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use raft_over_mqtt::__private::{FINISH_TIMEOUT, warn};
+use raft_over_mqtt::__private::{FINISH_TIMEOUT, fail_consumer, warn};
 use raft_over_mqtt::messaging::{Message, MessagingError, Output, Subscription};
 use raft_over_mqtt::{Error, RaftNode};
 use tokio::sync::{Mutex as AsyncMutex, Notify, mpsc, oneshot, watch};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use crate::answer::Answer;
 use crate::failure::Failure;
@@ -120,7 +120,7 @@ impl Consumer {
                 biased;
                 ended = node.consume_batches(&name, filters, options, handler) => drop(sender.send(ended.map(|()| Answer::Nothing))),
                 _ = stopped.changed() => {}
-                () = gives_up.notified() => {}
+                () = gives_up.notified() => fail_consumer(&node, &name),
             }
         });
         Ok(consumer)
@@ -204,9 +204,14 @@ impl Courier {
         });
         let _ = self.events.send(Ok(event));
         let verdict = match self.timeout {
-            Some(limit) => timeout(limit, handled)
-                .await
-                .map_err(|_| timed_out(limit))?,
+            Some(limit) => tokio::select! {
+                verdict = handled => verdict,
+                () = async {
+                    // The time counts from when the program takes the delivery.
+                    drop(self.is_busy.wait_for(|it| *it).await);
+                    sleep(limit).await;
+                } => return Err(timed_out(limit)),
+            },
             None => handled.await,
         };
         match verdict.map_err(|_| Error::Closed)? {

@@ -81,13 +81,13 @@ export function drawProblems({ problems = [], isLive }) {
 export function drawConsumers({ cluster, isLive }) {
   const consumers = (isLive && cluster?.consumers) || [];
   find("#consumers").hidden = consumers.length === 0;
-  list(find("#consumers .tiles"), consumers, ({ name }) => name, ({ name, state, node, handled, lost, idle_ms }) => {
+  list(find("#consumers .tiles"), consumers, ({ name }) => name, ({ name, state, node, handled, lost, idle_ms, problem }) => {
     const lines = [
       node ? `${state} on ${node}` : state,
       `${number(handled)} handled, ${number(lost)} lost`,
       idle_ms === null ? "no message yet" : `last message ${ago(Date.now() - idle_ms)} ago`,
     ];
-    return make("div", { class: "tile" }, make("h3", {}, name), make("ul", {}, ...lines.map((line) => make("li", {}, line))));
+    return make("div", { class: problem ? "tile troubled" : "tile" }, make("h3", {}, name), make("ul", {}, ...lines.map((line) => make("li", {}, line))));
   });
 }
 

@@ -36,3 +36,8 @@ pub fn announce_shutdown(node: &crate::RaftNode) {
 pub fn warn(node: &crate::RaftNode, line: &str) {
     node.logger().warn(line);
 }
+
+/// Reports that a consumer has failed, for a package that drops its `consume`.
+pub fn fail_consumer(node: &crate::RaftNode, name: &str) {
+    node.on_work_failed(Some(name));
+}

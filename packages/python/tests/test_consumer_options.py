@@ -18,7 +18,8 @@ from raft_over_mqtt import OptionError, RaftError, RaftNode, sync
 def test_an_exact_consumer_replies_with_properties(own_broker, tmp_path):
     async def answer(request, out):
         await out.kv.add("total", 1)
-        await out.reply(request, await out.kv.get("total"), user_properties=request.user_properties)
+        # Not awaited, and sent all the same.
+        out.reply(request, await out.kv.get("total"), user_properties=request.user_properties)
 
     async def main():
         async with RaftNode(own_broker.url, "a", voters=["a"], data_dir=tmp_path / "a", insecure=True) as node:
@@ -59,7 +60,7 @@ def test_the_writer_stores_each_reading_once_through_kills(own_broker, tmp_path)
 
     def leader():
         with contextlib.suppress(RaftError):
-            return client.get("_/consumer/writer") and client.members().leader
+            return client.get("_/consumer/writer") and client.members()[0]
 
     def rows():
         with contextlib.closing(sqlite3.connect(path)) as database:

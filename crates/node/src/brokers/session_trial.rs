@@ -23,7 +23,7 @@ pub(crate) struct SessionTrial {
     pub(crate) options: Options,
     /// Two unused client ids.
     pub(crate) client_ids: [String; 2],
-    /// A topic without other traffic, which this user may read and write.
+    /// A topic that this user may read and write. The node's own probes arrive there too.
     pub(crate) topic: String,
     pub(crate) payload: Bytes,
 }
@@ -56,9 +56,10 @@ impl SessionTrial {
         if keeps {
             // A second message tells a broker that has queued nothing from a slow one, and from a forbidden topic.
             self.publish(&resumed).await?;
-            let first = resumed.message().await?;
-            resumed.publisher.acknowledge(first.packet_id?);
-            keeps = match timeout(OVERTAKING.max(started.elapsed()), resumed.message()).await {
+            let is_ours = |it: &Incoming| it.payload == self.payload;
+            resumed.message(is_ours).await?;
+            keeps = match timeout(OVERTAKING.max(started.elapsed()), resumed.message(is_ours)).await
+            {
                 Ok(second) => second.map(|_| true)?,
                 // Unless the link has stalled.
                 Err(_) => {
@@ -69,7 +70,8 @@ impl SessionTrial {
                         .await
                         .ok()?;
                     resumed.publisher.epoch()?;
-                    matches!(resumed.events.try_next(), Some(Event::Message(_)))
+                    std::iter::from_fn(|| resumed.events.try_next())
+                        .any(|it| matches!(it, Event::Message(it) if is_ours(&it)))
                 }
             };
         }
@@ -97,7 +99,11 @@ impl SessionTrial {
         let (mut ids, mut is_mosquitto) = (Vec::new(), false);
         while ids.len() < 3 && !is_mosquitto {
             self.publish(&client).await?;
-            let message = client.message().await?;
+            let message = client
+                .message(|it| {
+                    it.packet_id.is_some() || it.topic == VERSION || it.payload == self.payload
+                })
+                .await?;
             is_mosquitto = message.topic == VERSION && message.payload.starts_with(b"mosquitto");
             ids.push(message.packet_id);
         }
@@ -142,12 +148,20 @@ impl Client {
         }
     }
 
-    async fn message(&mut self) -> Option<Incoming> {
-        loop {
+    /// Returns the next message that `is_wanted`, and acknowledges all up to it.
+    async fn message(&mut self, is_wanted: impl Fn(&Incoming) -> bool) -> Option<Incoming> {
+        let deadline = Instant::now() + ANSWER_TIMEOUT;
+        while Instant::now() < deadline {
             if let Event::Message(message) = self.next().await? {
-                return Some(message);
+                if let Some(id) = message.packet_id.filter(|_| self.publisher.is_resumed()) {
+                    self.publisher.acknowledge(id);
+                }
+                if is_wanted(&message) {
+                    return Some(message);
+                }
             }
         }
+        None
     }
 
     async fn next(&mut self) -> Option<Event> {

@@ -8,8 +8,8 @@ use serde_json::json;
 
 use super::consumer::Consumer;
 use super::exact::settled;
-use super::{Message, Output};
-use crate::error::Result;
+use super::{Message, MessagingError, Output};
+use crate::error::{Error, Result};
 
 const KEY: &str = "attempt";
 
@@ -27,6 +27,17 @@ impl StoredAttempts {
             attempts: Attempts::resume(stored.clone()),
             stored,
         })
+    }
+
+    /// Returns the action that deletes the stored record, for the transaction that commits its message.
+    pub(super) fn deletion(&self, consumer: &Consumer) -> Option<Action> {
+        self.stored
+            .as_ref()
+            .map(|_| Action::Delete(KeyRange::Key(consumer.subkey(KEY).into())))
+    }
+
+    pub(super) fn on_deleted(&mut self) {
+        self.stored = None;
     }
 
     /// Stores the record if it has changed.
@@ -56,12 +67,21 @@ pub(super) async fn publish(
     attempt: &Attempt,
 ) -> Result<()> {
     let Attempt { count, cause, .. } = attempt;
+    let cause = cause
+        .as_deref()
+        .unwrap_or("the process or its connection ended during the call");
     let mut letter = json!({ "topic": message.topic, "cause": cause, "attempts": count, "consumer": consumer.name, "node": consumer.node.name() });
     match str::from_utf8(&message.payload) {
         Ok(text) => letter["payload"] = text.into(),
         Err(_) => letter["payload_base64"] = BASE64.encode(&message.payload).into(),
     }
-    out.publish(topic, letter.to_string()).await?;
+    match out.publish(topic, letter.to_string()).await {
+        // The payload alone has passed the broker before.
+        Err(Error::Messaging(MessagingError::TooLarge { .. })) => {
+            out.publish(topic, &message.payload).await?
+        }
+        published => published?,
+    }
     settled(out).await?;
     consumer.warn(&format!("gave up the message on {:?} after {count} attempts, and published it on {topic:?}: {cause}", message.topic));
     Ok(())

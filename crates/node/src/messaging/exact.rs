@@ -9,6 +9,7 @@ use replica::consumer::Receipts;
 use replica::{Action, KeyRange, Transaction};
 
 use super::consumer::Consumer;
+use super::loss_watch::LossWatch;
 use super::traits::trial;
 use super::{MessagingError, Output, PublishOptions};
 use crate::brokers::setup::random;
@@ -36,6 +37,7 @@ impl Exact {
         consumer: &Consumer,
         out: &Output,
         events: &Events,
+        losses: &mut LossWatch<'_>,
     ) -> Result<Exact> {
         let loading = async {
             // Unlike a read, this waits for a commit of the last connection whose outcome is unknown.
@@ -56,7 +58,15 @@ impl Exact {
             receipts: Receipts::resume(receipt.unwrap_or_default(), stamp.as_deref()),
             is_trusted: stamp.is_some(),
         };
+        // A receipt shows that the stamp has worked before, so the failure is probably a passing one.
+        if !exact.is_trusted
+            && exact.receipts.is_unsure()
+            && consumer.traits().skips_ids.get() != Some(&false)
+        {
+            return Err(MessagingError::Interrupted.into());
+        }
         if exact.is_trusted && exact.receipts.is_unsure() {
+            losses.add(0);
             consumer.warn(
                 "the broker or the cluster has gone back to an older state, so messages may be lost or counted twice; \
                  stop Mosquitto in an orderly way, or lower its autosave_interval",
@@ -91,6 +101,8 @@ impl Exact {
     }
 
     /// Commits the handler's `changes`, once the broker has accepted its publishes and the stamp.
+    ///
+    /// Returns false if another writer has changed a key that the handler compared.
     pub(super) async fn commit(
         &mut self,
         consumer: &Consumer,
@@ -98,7 +110,7 @@ impl Exact {
         mut changes: Transaction,
         stamp: Option<u64>,
         messages: Vec<(u16, u32)>,
-    ) -> Result<()> {
+    ) -> Result<bool> {
         settled(out).await?;
         let receipt = stamp
             .filter(|_| !messages.is_empty())
@@ -110,13 +122,12 @@ impl Exact {
             .then
             .extend(record.map(|it| Action::put(consumer.subkey(RECEIPT), it)));
         if !changes.then.is_empty() && !out.kv().transact(changes).await?.succeeded {
-            // Another writer has changed a key that the handler compared, so the handler runs again.
-            return Err(MessagingError::Interrupted.into());
+            return Ok(false);
         }
         if let Some(receipt) = receipt {
             self.receipts.on_committed(&receipt);
         }
-        Ok(())
+        Ok(true)
     }
 }
 
@@ -146,7 +157,7 @@ async fn read_stamp(consumer: &Consumer, out: &Output) -> Result<Option<String>>
             Some(true) => format!("allow the nodes to read and write {}", consumer.topic(STAMP)),
             _ => "an exact count needs Mosquitto".to_owned(),
         };
-        format!("it cannot recognise repeated messages on this broker, so a failover can count some twice; {remedy}")
+        format!("it cannot recognise repeated messages on this broker, so it cannot count exactly; {remedy}")
     });
     Ok(None)
 }

@@ -4,13 +4,11 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
-use replica::Step;
 use tokio::time::{Instant, timeout};
 
 use super::consumer::Consumer;
 use super::inbox::Inbox;
 use super::{Message, MessagingError, Output};
-use crate::clock;
 use crate::error::Error;
 use crate::handle::lead::unless_closed;
 use crate::handle::leadership::Leadership;
@@ -55,7 +53,6 @@ async fn handle<T, E: From<Error> + Display>(
     handler: &mut impl AsyncFnMut(T, Output) -> Result<(), E>,
 ) -> Result<(), E> {
     while let Some(window) = inbox.next(leadership).await? {
-        consumer.set_step(Step::Handling(clock::now()));
         let Some(call) = consumer
             .unless_interrupted(window.begin(consumer).await, &window.out)?
             .flatten()
@@ -86,7 +83,6 @@ async fn handle<T, E: From<Error> + Display>(
         if let Some(cause) = cause {
             let pause = consumer
                 .unless_interrupted(window.retry(consumer, &call, &cause).await, &call.out)?;
-            consumer.set_step(Step::Waiting);
             let _ = timeout(pause.unwrap_or_default(), leadership.stop_requested()).await;
         }
     }

@@ -20,7 +20,7 @@ use tokio::time::{sleep, timeout};
 
 use super::consumer::Consumer;
 use super::dead_letter::StoredAttempts;
-use super::exact::Exact;
+use super::exact::{Exact, STAMP, settled};
 use super::loss_watch::LossWatch;
 use super::message::call_error;
 use super::recorded_filters::RecordedFilters;
@@ -146,17 +146,13 @@ impl<'a> Inbox<'a> {
         loop {
             poll_fn(|cx| self.slice.poll_proceed(cx)).await;
             let Some(connection) = &mut self.connection else {
-                let consumer = self.consumer;
-                self.connection = Some(tokio::select! {
-                    connection = self.connect(leadership) => connection?,
-                    never = report_connecting(consumer) => match never {},
-                });
+                self.connection = Some(self.connect(leadership).await?);
                 continue;
             };
             let out = connection.window.out.clone();
             // After a disconnect, the remaining events say why.
             if out.publisher().epoch().is_some() && !out.is_active() {
-                self.connection = None;
+                (self.connection, self.hang_ups) = (None, self.hang_ups.max(1));
                 continue;
             }
             let event = if out.is_active() && !connection.window.is_empty() {
@@ -169,7 +165,9 @@ impl<'a> Inbox<'a> {
                 self.close().await;
                 continue;
             } else {
-                self.has_begun |= out.is_active();
+                if self.consumer.options.retained && !self.has_begun {
+                    self.has_begun = settled(&out).await.is_ok();
+                }
                 connection.next_event(self.consumer).await?
             };
             let Some(event) = event else {
@@ -236,6 +234,7 @@ impl<'a> Inbox<'a> {
 
     fn connect<'b>(&'b mut self, leadership: &'b Arc<Leadership>) -> Boxed<'b, Result<Connection>> {
         Box::pin(async move {
+            self.consumer.set_step(Step::Connecting);
             sleep(RETRY_PAUSE * ((1 << self.hang_ups.min(MAX_HANG_UPS)) - 1)).await;
             tokio::join!(self.recorded.load(self.consumer), self.losses.load());
             let options = session_options(
@@ -247,17 +246,9 @@ impl<'a> Inbox<'a> {
                 None => SessionSetup::without_will(self.consumer.client_id(), Vec::new()),
             };
             let (publisher, mut events) = mqtt::connect(options, move |_| setup.clone())?;
-            loop {
-                match events.next().await.ok_or(Error::Closed)? {
-                    Event::Connected { .. } => break,
-                    Event::Disconnected { reason, .. } if reason.is_permanent() => {
-                        return Err(reason.into());
-                    }
-                    Event::Disconnected { reason, .. } => self
-                        .consumer
-                        .warn_rarely("connect", || format!("{reason}; retrying")),
-                    _ => {}
-                }
+            tokio::select! {
+                connected = until_connected(self.consumer, &mut events) => connected?,
+                never = report_unreachable(self.consumer) => match never {},
             }
             if !publisher.is_resumed() {
                 self.on_new_session();
@@ -291,7 +282,7 @@ impl<'a> Inbox<'a> {
         let (consumer, out) = (self.consumer, window.out.clone());
         let (options, publisher) = (&consumer.options, out.publisher());
         if options.is_exact {
-            window.exact = Some(Exact::resume(consumer, &out, events).await?);
+            window.exact = Some(Exact::resume(consumer, &out, events, &mut self.losses).await?);
         }
         let filters = consumer
             .filters
@@ -307,7 +298,7 @@ impl<'a> Inbox<'a> {
             if let Some((record, refusal)) =
                 stored.attempts.record.as_mut().zip(self.refusal.take())
             {
-                record.cause = refusal;
+                record.cause = Some(refusal);
             }
         }
         if let Some(will) = availability(options) {
@@ -373,7 +364,7 @@ impl<'a> Inbox<'a> {
             return false;
         }
         let is_matched = consumer.matches(topic);
-        if *topic == consumer.own_topic && !is_matched {
+        if *topic == consumer.own_topic && !is_matched && message.packet_id.is_some() {
             out.publisher().unsubscribe([topic.as_str()]);
         }
         if consumer.is_own_traffic(topic) {
@@ -424,7 +415,7 @@ impl<'a> Inbox<'a> {
             }
             Event::PublishRefused { topic, answer } => {
                 let options = &self.consumer.options;
-                let is_own = options.own_topics().any(|it| **it == *topic) || *topic == self.consumer.topic(super::exact::STAMP);
+                let is_own = options.own_topics().any(|it| **it == *topic) || *topic == self.consumer.topic(STAMP);
                 let refused: Result<()> = refused(topic.to_string(), answer.to_string());
                 if options.dead_letter.is_none() || is_own {
                     return refused;
@@ -484,16 +475,33 @@ impl Drop for Inbox<'_> {
     }
 }
 
-/// Shows that the consumer is connecting. If that takes long although its node reaches the broker, it backs off.
-async fn report_connecting(consumer: &Consumer) -> Infallible {
-    consumer.set_step(Step::Connecting);
+async fn until_connected(consumer: &Consumer, events: &mut Events) -> Result<()> {
+    loop {
+        match events.next().await.ok_or(Error::Closed)? {
+            Event::Connected { .. } => return Ok(()),
+            Event::Disconnected { reason, .. } if reason.is_permanent() => {
+                return Err(reason.into());
+            }
+            Event::Disconnected { reason, .. } => {
+                consumer.warn_rarely("connect", || format!("{reason}; retrying"))
+            }
+            _ => {}
+        }
+    }
+}
+
+/// Reports and backs off if connecting takes long, although the node itself reaches the broker.
+async fn report_unreachable(consumer: &Consumer) -> Infallible {
     let node = &consumer.node;
     loop {
         let limit = CONNECT_LIMIT.max(CONNECT_COMMITS * node.kv().commit_time());
         let mut status = node.watch_status();
-        if timeout(limit, status.wait_for(|it| !it.connected))
-            .await
-            .is_ok()
+        if timeout(
+            limit,
+            status.wait_for(|it| !it.brokers.iter().any(|it| it.connected)),
+        )
+        .await
+        .is_ok()
         {
             sleep(PAUSE).await;
         } else {

@@ -37,7 +37,7 @@ impl ConsumeOptions {
     ///
     /// The writes of one call are committed in one transaction when it has succeeded, together with the identity of its
     /// messages, which a successor then skips. Until then only the handler sees them, with the revision 0. One call can
-    /// put, delete, add to, or compare and swap 127 keys.
+    /// put, delete, add to, or compare and swap 126 keys.
     ///
     /// This needs Mosquitto. On other brokers, and after the broker has lost data, the consumer warns and may repeat
     /// messages, which it marks as redelivered. Publishes and other effects always happen at least once.

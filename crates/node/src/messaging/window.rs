@@ -10,13 +10,17 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use raft::Time;
+use replica::Step;
 use replica::consumer::{Judgement, Plan};
 
 use super::consumer::Consumer;
 use super::dead_letter::{self, StoredAttempts};
 use super::exact::{Exact, settled};
 use super::{BUFFER_BYTES, Message, Output};
+use crate::clock;
 use crate::error::Result;
+use crate::handle::builder::STALL_TIMEOUT;
 use crate::state::staged::Staged;
 
 pub(super) struct Window {
@@ -27,6 +31,8 @@ pub(super) struct Window {
     pub(super) attempts: Option<StoredAttempts>,
     /// How many messages were given up since the last success.
     given_up: u32,
+    /// When the first attempt at the oldest message began, and whether the node has backed off since.
+    first_attempt: Option<(Time, bool)>,
 }
 
 struct Waiting {
@@ -53,6 +59,7 @@ impl Window {
             exact: None,
             attempts: None,
             given_up: 0,
+            first_attempt: None,
         }
     }
 
@@ -108,6 +115,16 @@ impl Window {
 
     /// Prepares the next call. Returns `None` if it has given up the oldest message instead.
     pub(super) async fn begin(&mut self, consumer: &Consumer) -> Result<Option<Call>> {
+        let now = clock::now();
+        let (since, has_backed_off) = self.first_attempt.get_or_insert((now, false));
+        consumer.set_step(Step::Handling(*since));
+        // Another node may do better with the remaining attempts.
+        if now.since(*since) >= STALL_TIMEOUT
+            && self.attempts.is_some()
+            && !std::mem::replace(has_backed_off, true)
+        {
+            consumer.back_off();
+        }
         let (oldest, count) = (
             &self.waiting[0].message,
             self.waiting.len().min(consumer.options.limit()),
@@ -136,6 +153,7 @@ impl Window {
                     ))
                     .await?;
                     self.given_up += 1;
+                    consumer.set_step(Step::Waiting);
                     // The fault may be in this machine rather than in the messages.
                     if self.given_up > 1 {
                         consumer.back_off();
@@ -167,8 +185,21 @@ impl Window {
             let handled = handled
                 .filter_map(|it| Some((it.packet_id?, it.message.checksum())))
                 .collect();
-            let changes = staged.finish().await;
-            Box::pin(exact.commit(consumer, &self.out, changes, call.stamp, handled)).await?;
+            let mut changes = staged.finish().await;
+            changes
+                .then
+                .extend(self.attempts.as_ref().and_then(|it| it.deletion(consumer)));
+            if !Box::pin(exact.commit(consumer, &self.out, changes, call.stamp, handled)).await? {
+                consumer.warn_rarely("conflict", || "another writer has changed a key that the handler compared, so it runs again".to_owned());
+                // That is no failure of the message.
+                self.attempts
+                    .iter_mut()
+                    .for_each(|it| it.attempts.record = None);
+                return Ok(());
+            }
+            self.attempts
+                .iter_mut()
+                .for_each(StoredAttempts::on_deleted);
         } else if call.is_careful {
             settled(&self.out).await?;
         }
@@ -219,6 +250,7 @@ impl Window {
             stored.attempts.on_done(self.waiting[0].message.checksum());
             stored.save(consumer, &self.out).await?;
         }
+        self.first_attempt = None;
         let done = self
             .waiting
             .drain(..count)

@@ -13,8 +13,8 @@ use tokio::sync::Mutex;
 use crate::error::{Error, Result};
 use crate::state::kv::Kv;
 
-/// One action of the transaction is the consumer's own.
-const MAX_KEYS: usize = MAX_ACTIONS - 1;
+/// Two actions of the transaction are the consumer's own.
+const MAX_KEYS: usize = MAX_ACTIONS - 2;
 
 /// The changes, or `None` once the call has ended.
 #[derive(Debug)]

@@ -75,7 +75,7 @@ async fn a_waiting_handler_is_reported_and_may_still_finish() {
             node.messaging().publish("in", "1").await.unwrap();
             let health = health_in_state(&node, "stuck").await;
             assert!(!health.is_ok() && !health.is_node_ok);
-            until(SOON, "a warning", || has_warned(&node, "in one call of its handler")).await;
+            until(SOON, "a warning", || has_warned(&node, "stuck in one message")).await;
             reply.notify_one();
             health_when(&node, |it| it.is_ok() && it.is_node_ok && it.consumers[0].handled == 1).await;
         } => {}

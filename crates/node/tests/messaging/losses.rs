@@ -83,7 +83,11 @@ async fn a_newer_mosquitto_that_queues_nothing_is_reported() {
             !keeps
         );
         let (broker, dir) = (Broker::mosquitto(port, &settings), testkit::temp_dir());
-        let node = lone_node(mqtt(&broker.url()), &dir).await;
+        // A lone node of `elect` keeps sending probes on the topic of the test.
+        let node = raft_over_mqtt::RaftNode::elect(broker.url(), "a")
+            .unwrap()
+            .data_dir(dir.path());
+        let node = node.start().await.unwrap();
         forward(node.clone(), &["in"]);
         until_subscribed(&node, &["in"]).await;
         let report = Doctor::new(mqtt(&broker.url()), "raft", "other", "b", None)

@@ -284,3 +284,34 @@ async fn invalid_options_are_refused() {
         assert_eq!(error.kind(), ErrorKind::Invalid, "{error}");
     }
 }
+
+#[tokio::test]
+async fn a_conflict_runs_the_handler_again_and_uses_no_attempt() {
+    let cluster = cluster(&["a"], Version::V5).await;
+    let (node, options) = (
+        cluster.node("a"),
+        ConsumeOptions::default()
+            .exactly_once(true)
+            .dead_letter("out", 1),
+    );
+    let mut rivals = 3;
+    let consuming = node.consume_with("test", ["in"], options, async |_, out| {
+        let old = out.kv().get("total").await?.map(|it| it.value);
+        out.kv()
+            .compare_and_swap("total", old, Some(format!("{rivals} rivals").into()))
+            .await?;
+        if rivals > 0 {
+            rivals -= 1;
+            node.put("total", "other").await?;
+        }
+        Result::<()>::Ok(())
+    });
+    tokio::select! {
+        ended = consuming => panic!("{ended:?}"),
+        () = async {
+            until_subscribed(&node, &["in"]).await;
+            node.messaging().publish("in", "1").await.unwrap();
+            until_total(&node, "0 rivals").await;
+        } => {}
+    }
+}

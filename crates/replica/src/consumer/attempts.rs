@@ -23,8 +23,8 @@ pub struct Attempt {
     checksum: u32,
     /// How often the handler has been called with this message alone.
     pub count: u32,
-    /// Why the last call failed.
-    pub cause: String,
+    /// Why the last call failed, or `None` if its process or connection ended.
+    pub cause: Option<String>,
 }
 
 /// What to do with the oldest waiting messages.
@@ -71,7 +71,12 @@ impl Attempts {
         let known = self.record.clone().filter(|it| it.checksum == checksum);
         let tried = known.as_ref().map_or(0, |it| it.count);
         match known {
-            Some(known) if tried >= limit => return Plan::GiveUp(known),
+            // A single interruption may have come before the handler began.
+            Some(known) if tried >= limit && (tried > 1 || known.cause.is_some()) => {
+                // The rest of its batch is probably fine.
+                self.singles = 0;
+                return Plan::GiveUp(known);
+            }
             // Without a call of its own, it stands for a whole batch.
             Some(_) if self.singles == 0 => self.singles = if tried == 0 { waiting } else { 1 },
             _ => {}
@@ -80,11 +85,10 @@ impl Attempts {
         let count = if self.singles > 0 { 1 } else { waiting };
         let is_suspect = self.singles > 0 || is_redelivered && self.redelivered_calls == 1;
         if is_suspect {
-            let cause = "the process or its connection ended during the call".to_owned();
             self.record = Some(Attempt {
                 checksum,
                 count: tried + u32::from(count == 1),
-                cause,
+                cause: None,
             });
         }
         Plan::Call {
@@ -103,7 +107,7 @@ impl Attempts {
         self.record = Some(Attempt {
             checksum,
             count: tried,
-            cause: cause.chars().take(MAX_CAUSE_CHARS).collect(),
+            cause: Some(cause.chars().take(MAX_CAUSE_CHARS).collect()),
         });
         self.singles = self.singles.max(count);
         FIRST_PAUSE * (1 << tried.saturating_sub(1).min(MAX_DOUBLINGS))

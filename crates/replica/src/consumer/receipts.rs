@@ -81,7 +81,10 @@ impl Receipts {
     /// Whether the stored receipt has to be deleted first. `next` is the id of the next message, or `None` before
     /// subscribing to a session in which no message waits.
     pub fn has_expired(&self, next: Option<u16>) -> bool {
-        let is_far = |last, next| (IDS / 4..IDS / 2).contains(&distance(last, next));
+        let is_far = |last, next| {
+            (IDS / 4..IDS / 2).contains(&distance(last, next))
+                && self.expected.iter().all(|(id, _)| *id != next)
+        };
         self.last
             .is_some_and(|last| next.is_none_or(|next| is_far(last, next)))
     }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use raft::Time;
 
-use super::fleet::Fleet;
+use super::fleet::{Fleet, elect};
 use super::world::name;
 use crate::{Input, WorkEnd, WorkHistory};
 
@@ -19,7 +19,11 @@ struct Site {
 impl Site {
     /// Starts two nodes with these consumers, each `NAME FILTER…`. Node a has the better metric.
     fn start(consumers: [&[&str]; 2]) -> Site {
-        let mut fleet = Fleet::electing().with(&NODES);
+        Site::on(Fleet::electing(), consumers)
+    }
+
+    fn on(fleet: Fleet, consumers: [&[&str]; 2]) -> Site {
+        let mut fleet = fleet.with(&NODES);
         fleet.set_metric("a", 10.0);
         fleet.set_metric("b", 20.0);
         let work = consumers.map(|consumers| {
@@ -128,4 +132,24 @@ fn starting_other_work_does_not_end_a_failure() {
         work.availability(Time(1 << 50)),
         crate::Availability::PartlyFailed
     );
+}
+
+#[test]
+fn a_node_of_mqraft_leaves_the_lead_to_one_with_a_consumer() {
+    let fleet = Fleet::new(|config| {
+        elect(config);
+        config.has_leader_work = config.name != name("a");
+    });
+    let mut site = Site::on(fleet, [&[], &["alarms in"]]);
+    site.work[0].on_watched();
+    assert_eq!(site.run(30, &[]), "b");
+}
+
+#[test]
+fn a_lead_that_returns_is_no_stall() {
+    let mut site = Site::start([&["alarms in"]; 2]);
+    site.work[0].step_down(Duration::from_secs(5), site.now);
+    assert_eq!(site.run(30, &[]), "aba");
+    let raft = site.fleet.world.node("a").replica.raft().unwrap();
+    assert_eq!(raft.settings().settings.lease(), Duration::from_secs(1));
 }

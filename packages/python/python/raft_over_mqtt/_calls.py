@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable
+import inspect
+from collections.abc import Awaitable, Coroutine
 from typing import Any
 
 
@@ -14,6 +15,12 @@ class Calls:
         """Start without any."""
         self._pending: set[asyncio.Future[None]] = set()
         self._failures: list[tuple[asyncio.Task[Any] | None, Exception]] = []
+        self._publishes: list[Coroutine[Any, Any, None]] = []
+
+    def expect(self, publish: Coroutine[Any, Any, None]) -> Coroutine[Any, Any, None]:
+        """Remember a publish, so that `finish` sends it if the handler forgets to await it."""
+        self._publishes.append(publish)
+        return publish
 
     async def track(self, call: Awaitable[Any]) -> Any:
         """Await a call, and record how it ends."""
@@ -34,6 +41,9 @@ class Calls:
         self._failures = [it for it in self._failures if getattr(it[0], "_log_traceback", False)]
         # Tasks that the handler has just created make their calls first.
         await asyncio.sleep(0)
+        for publish in self._publishes:
+            if inspect.getcoroutinestate(publish) == inspect.CORO_CREATED:
+                await publish
         while self._pending:
             await asyncio.wait(self._pending)
         if self._failures:

@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 import inspect
 from collections import deque
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
 from typing import TYPE_CHECKING, Any
 
 from ._bridge import Asked, Bridge
@@ -98,18 +98,25 @@ class Output:
         """Whether the consumer still has its connection and the lead. If not, the message comes again."""
         return self._way.engine.is_held(self._delivery["on"])
 
-    async def publish(
+    def publish(
         self, topic: str, payload: str | bytes, *, qos: int = 1, retain: bool = False, **properties: Unpack[Properties]
-    ) -> None:
+    ) -> Coroutine[Any, Any, None]:
         """Queue a message. The one that is being handled is acknowledged only when the broker has accepted this one."""
         more: dict[str, Any] = native_keywords(properties, Properties) | self._delivery
-        call = self._way.ask("publish", topic=topic, payload=payload, qos=qos, retain=retain, **more)
-        await self._calls.track(call)
 
-    async def reply(self, request: Message, payload: str | bytes, **properties: Unpack[Properties]) -> None:
+        async def send() -> None:
+            await self._calls.track(
+                self._way.ask("publish", topic=topic, payload=payload, qos=qos, retain=retain, **more)
+            )
+
+        return self._calls.expect(send())
+
+    def reply(
+        self, request: Message, payload: str | bytes, **properties: Unpack[Properties]
+    ) -> Coroutine[Any, Any, None]:
         """Publish on the response topic of `request`, with its correlation data."""
         topic, properties = reply_to(request, properties)
-        await self.publish(topic, payload, **properties)
+        return self.publish(topic, payload, **properties)
 
 
 class Consumer(_Receiver):

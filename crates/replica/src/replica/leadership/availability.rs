@@ -16,7 +16,7 @@ use protocol::name::{Metric, Name};
 use raft::Time;
 
 use super::work_table::WorkSummary;
-use crate::presence::{ActiveNode, Interest, OBSERVER};
+use crate::presence::{ActiveNode, Interest, OBSERVER, Offers};
 use crate::replica::Replica;
 use crate::replica::status::WITNESS;
 use crate::trouble::Trouble;
@@ -194,7 +194,12 @@ impl Replica {
         let (last, since) = self.preference.outdone_by.take().unzip();
         let better = self.find_node(last.as_ref(), have_own_changed, |node| {
             let offers = self.presence.offers(&node.name);
-            node.metric < Metric::FAILED && offers.is_some_and(|it| it.exceeds(&self.work().offers))
+            // The nodes of `mqraft` ask whether they lead, but never have such work.
+            let is_more = |it: &Offers| match self.pace.has_leader_work {
+                true => it.exceeds(&self.work().offers),
+                false => it.consumers().next().is_some(),
+            };
+            node.metric < Metric::FAILED && offers.is_some_and(is_more)
         });
         self.preference.outdone_by = better.map(|name| (name, since.unwrap_or(self.now)));
     }

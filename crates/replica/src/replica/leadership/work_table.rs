@@ -23,7 +23,7 @@ pub enum Step {
     Unreachable,
     /// It waits for a message.
     Waiting,
-    /// Its handler has been running since this time.
+    /// It has been working on the same message since this time.
     Handling(Time),
 }
 

@@ -119,7 +119,7 @@ impl Replica {
             None => (
                 "missing",
                 "runs nowhere, since the leader does not have it",
-                "start it on every node, or delete its session with `remove_consumer`",
+                "start it on every node, or if you no longer need it or its messages, call `remove_consumer`",
             ),
             Some((_, true)) => (
                 "failed",
@@ -138,13 +138,18 @@ impl Replica {
             ),
             Some((it, _)) if self.work().is_stuck(it.step, self.now) => (
                 "stuck",
-                "has been in one call of its handler for longer than the stall timeout",
-                "give the consumer a `timeout`, so that another node takes over, or raise `stall_timeout` if the handler is just slow",
+                "has been stuck in one message for longer than the stall timeout",
+                "see whether the handler waits or keeps failing; the consumer's `timeout` ends a wait, and a longer `stall_timeout` allows it",
             ),
             Some((it, _)) if it.is_broker_unfit => (
                 "running",
                 "loses messages in every failover, since the broker queues none while it is disconnected",
                 KEEP_SESSIONS,
+            ),
+            Some((it, _)) if self.now < it.loss_shown_until && it.lost == 0 => (
+                "running",
+                "may have lost messages in the last ten minutes, since the broker has lost data",
+                "let the broker save its sessions (Mosquitto: persistence true), and stop it in an orderly way",
             ),
             Some((it, _)) if self.now < it.loss_shown_until => (
                 "running",
