@@ -57,7 +57,8 @@ impl SessionTrial {
             // A second message tells a broker that has queued nothing from a slow one, and from a forbidden topic.
             self.publish(&resumed).await?;
             let is_ours = |it: &Incoming| it.payload == self.payload;
-            resumed.message(is_ours).await?;
+            // A broker without QoS 1 gives no result, since a consumer warns of that by itself.
+            resumed.message(is_ours).await?.packet_id?;
             keeps = match timeout(OVERTAKING.max(started.elapsed()), resumed.message(is_ours)).await
             {
                 Ok(second) => second.map(|_| true)?,

@@ -210,7 +210,18 @@ impl<'a> Inbox<'a> {
         }
     }
 
-    async fn on_message(&mut self, message: Incoming, out: &Output) -> Result<()> {
+    async fn on_message(&mut self, mut message: Incoming, out: &Output) -> Result<()> {
+        if self.consumer.options.is_exact
+            && out.publisher().is_v5()
+            && self.losses.may_be_copy(&message.topic)
+        {
+            message.duplicate = true;
+            self.consumer.warn_rarely("copy", || format!(
+                "two of its filters, or a new and a former one, match {:?}, so such messages may have been counted twice; \
+                 let no filters overlap, or use MQTT 3.1.1",
+                message.topic
+            ));
+        }
         let packet_id = message.packet_id;
         self.losses
             .on_message(&message.topic, packet_id, message.duplicate);

@@ -126,14 +126,23 @@ impl<'a> LossWatch<'a> {
             .on_message(id, is_redelivered, &mut self.losses);
         if missing > 0 {
             // With MQTT 3.1.1, Mosquitto also skips an id for each further filter that a message matches.
-            let filters = self.consumer.filters.iter().chain(&self.dropped_filters);
-            let copies = filters
-                .filter(|it| filter::matches(it, &self.last_topic))
-                .skip(1)
-                .count();
-            self.missing += missing.saturating_sub(copies as u64);
+            self.missing += missing.saturating_sub(self.further_matches() as u64);
         }
         topic.clone_into(&mut self.last_topic);
+    }
+
+    /// Whether the next message may be a copy of the last, for another filter.
+    pub(super) fn may_be_copy(&self, topic: &str) -> bool {
+        topic == self.last_topic && self.further_matches() > 0
+    }
+
+    /// How many filters beyond the first match the last message.
+    fn further_matches(&self) -> usize {
+        let filters = self.consumer.filters.iter().chain(&self.dropped_filters);
+        filters
+            .filter(|it| filter::matches(it, &self.last_topic))
+            .skip(1)
+            .count()
     }
 
     /// Adds a loss that the caller logs. `count` is 0 if the number of messages is unknown.
