@@ -119,8 +119,10 @@ impl<'a> Inbox<'a> {
     pub(super) async fn finish(&mut self) {
         self.consumer.set_step(Step::Connecting);
         if let Some(connection) = &mut self.connection {
-            // The successor could not see a gap before its first message.
-            if let Some(Event::Message(next)) = connection.events.try_next() {
+            // The successor could not see a gap before its first message. An inactive connection has discarded some.
+            if connection.window.out.is_active()
+                && let Some(Event::Message(next)) = connection.events.try_next()
+            {
                 self.losses
                     .on_message(&next.topic, next.packet_id, next.duplicate);
             }

@@ -15,7 +15,7 @@ use crate::common::{SOON, mqtt};
 const FAULTS: [Fault; 4] = [Fault::Kill, Fault::BrokerRestart, Fault::Freeze, Fault::Cut];
 
 /// Waits until all three vote and the consumer has subscribed, and returns the leader.
-async fn leader(client: &Client) -> usize {
+async fn leader(client: &Client, processes: &[Process]) -> usize {
     let mut leader = None;
     let is_whole = wait_for_answer(DEADLINE, async || {
         let members = client.members().await.ok();
@@ -29,7 +29,7 @@ async fn leader(client: &Client) -> usize {
         leader = members.map(|it| it.leader["gw-".len()..].parse().unwrap());
         leader.is_some() && matches!(client.kv().get("_/consumer/counter").await, Ok(Some(_)))
     });
-    assert!(is_whole.await);
+    assert!(is_whole.await, "{}", logs_of(processes));
     leader.unwrap()
 }
 
@@ -87,7 +87,7 @@ async fn count(seed: u64, faults: u64) {
         .unwrap();
     let sensor = mqtt(&broker.url()).keep_alive(DEADLINE).messaging();
     for (round, fault) in (1..=faults).zip(FAULTS.into_iter().cycle()) {
-        let (victim, moment) = (leader(&client).await, rng.u64(1..ROUND));
+        let (victim, moment) = (leader(&client, &processes).await, rng.u64(1..ROUND));
         for pulse in 0..ROUND {
             if pulse == moment {
                 let restart_broker = || {
@@ -115,7 +115,7 @@ async fn count(seed: u64, faults: u64) {
             .heal(&mut processes[victim], &cables[victim], || start(victim))
             .await;
     }
-    leader(&client).await;
+    leader(&client, &processes).await;
     assert_eq!(total(&client).await, faults * ROUND);
     println!(
         "seed {seed}: {} pulses were counted exactly through {faults} faults",

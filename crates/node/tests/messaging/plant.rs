@@ -128,7 +128,8 @@ pub(super) fn start_forwarder(
 pub(super) async fn order(process: &mut Process, order: &str) {
     let count = |process: &Process| process.stdout().matches("done").count();
     let before = count(process);
-    writeln!(process.child.stdin.as_ref().unwrap(), "{order}").unwrap();
+    let written = writeln!(process.child.stdin.as_ref().unwrap(), "{order}");
+    assert!(written.is_ok(), "it has ended: {}", process.log());
     assert!(
         wait_for_async(DEADLINE, || count(process) > before).await,
         "{order}: {}",
