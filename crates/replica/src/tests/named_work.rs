@@ -143,6 +143,8 @@ fn a_node_of_mqraft_leaves_the_lead_to_one_with_a_consumer() {
     let mut site = Site::on(fleet, [&[], &["alarms in"]]);
     site.work[0].on_watched();
     assert_eq!(site.run(30, &[]), "b");
+    site.work[0].add_worker(Some("alarms"), &["in".to_owned()]);
+    assert_eq!(site.run(30, &[]), "ba");
 }
 
 #[test]

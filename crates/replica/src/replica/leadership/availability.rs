@@ -194,8 +194,10 @@ impl Replica {
         let (last, since) = self.preference.outdone_by.take().unzip();
         let better = self.find_node(last.as_ref(), have_own_changed, |node| {
             let offers = self.presence.offers(&node.name);
-            // The nodes of `mqraft` ask whether they lead, but never have such work.
-            let is_more = |it: &Offers| match self.pace.has_leader_work {
+            // The nodes of `mqraft` ask whether they lead, but that alone is no work.
+            let is_more = |it: &Offers| match self.pace.has_leader_work
+                || self.interest() == Interest::Working
+            {
                 true => it.exceeds(&self.work().offers),
                 false => it.consumers().next().is_some(),
             };
