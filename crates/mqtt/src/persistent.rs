@@ -89,6 +89,14 @@ impl Persistent {
         self.failed.is_some()
     }
 
+    /// Returns the pause after each read while messages are being discarded.
+    ///
+    /// Mosquitto 2.0.11 sends a whole backlog at once, and serves no other client until the socket is full. Reading
+    /// slowly keeps it full, so that the cluster's heartbeats get through.
+    pub(crate) fn read_pause(&self) -> Option<Duration> {
+        self.has_overflowed.then_some(Duration::from_millis(1))
+    }
+
     /// Returns the packets to acknowledge now, given that the broker has answered the first `answered` publishes.
     /// They are in the order of their arrival [MQTT-4.6.0-2].
     pub(crate) fn due_acks(&mut self, link: &Link, answered: u64) -> Vec<u16> {

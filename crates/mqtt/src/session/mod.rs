@@ -368,7 +368,12 @@ impl Session {
             let wake_at = asked.deadline().into_iter().chain(repeat_at).min();
             reserve(&mut self.rx);
             let result = select! {
-                read = self.reader.read_buf(&mut self.rx), if !blocked => self.on_read(read),
+                read = self.reader.read_buf(&mut self.rx), if !blocked => {
+                    if let Some(pause) = self.persistent.as_ref().and_then(Persistent::read_pause) {
+                        tokio::time::sleep(pause).await;
+                    }
+                    self.on_read(read)
+                }
                 written = write_out(&mut self.writer, &mut self.tx, &mut self.needs_flush), if writing => {
                     self.clock.spoke();
                     written
