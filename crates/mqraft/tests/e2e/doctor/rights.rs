@@ -45,6 +45,8 @@ fn each_missing_right_is_named() {
                 ]
             }
             (Access::ReadWrite, "kv/#") => vec![(Purpose::Mirror, refused())],
+            // Only consumers use this topic, and they warn by themselves.
+            (Access::ReadWrite, "consumers/+") => vec![],
             other => panic!("a right without a test: {other:?}"),
         }
     };
