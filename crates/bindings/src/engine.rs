@@ -78,7 +78,7 @@ impl Engine {
         let is_ordered = request.fence.is_some()
             || matches!(
                 request.operation,
-                Operation::Publish { .. } | Operation::Handled { .. }
+                Operation::Publish { .. } | Operation::Handled { .. } | Operation::Release
             );
         let mut work = Box::pin(async move {
             let on = request.on;
@@ -96,7 +96,7 @@ impl Engine {
                 _ => done,
             }
         });
-        // These take their place in a queue at the first poll, which therefore happens here.
+        // These must take effect in the order of the calls, so their first poll happens here.
         let _inside = self.runtime.enter();
         let early = is_ordered.then(|| work.as_mut().now_or_never()).flatten();
         let inner = Arc::clone(&self.inner);
