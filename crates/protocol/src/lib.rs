@@ -18,6 +18,7 @@
 
 pub mod channel;
 pub mod hash;
+pub mod leader_record;
 pub mod name;
 pub mod state;
 pub mod tags;

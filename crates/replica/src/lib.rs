@@ -24,12 +24,12 @@ mod failover;
 mod formation;
 #[cfg(fuzzing)]
 pub mod fuzzing;
+mod mode;
 mod pair;
 mod presence;
 mod replica;
 mod service_records;
 mod split_brain;
-mod stored_hint;
 #[cfg(test)]
 mod tests;
 mod trouble;
@@ -43,6 +43,7 @@ pub use clock::{SteadyClock, SystemClocks};
 pub use failover::{Failover, FailoverError};
 pub use formation::Plan;
 pub use formation::evidence::KeysOnDisk;
+pub use mode::{Mode, Preset};
 pub use pair::{Loss, PairEvent};
 pub use presence::agreed::{Agreed, AgreedNode, AgreedRole};
 pub use presence::observer::{Observer, ObserverInput};
@@ -58,6 +59,7 @@ pub use protocol::channel::link::{Link, Session};
 pub use protocol::channel::peers::MAX_PEERS;
 pub use protocol::channel::refused::Refused;
 pub use protocol::hash::{digest, sha256};
+pub use protocol::leader_record::LeaderRecord;
 pub use protocol::name::{MAX_NAME, Metric, MetricError, Name, NameError};
 pub use protocol::state::bounds::{
     Bounds, KEPT_BYTES, MAX_HISTORY, MAX_HISTORY_BYTES, MAX_STATE_BYTES, SNAPSHOT_BYTES,

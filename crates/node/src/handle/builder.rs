@@ -43,7 +43,7 @@ pub struct NodeBuilder {
     pub(crate) expect_voters: Option<u32>,
     pub(crate) auto: bool,
     pub(crate) only_joins: bool,
-    pub(crate) refounds: bool,
+    pub(crate) mode: replica::Mode,
     pub(crate) has_leader_work: bool,
     pub(crate) data_dir: Option<PathBuf>,
     pub(crate) has_default_data_dir: bool,
@@ -107,7 +107,7 @@ impl RaftNode {
             expect_voters: None,
             auto: false,
             only_joins: false,
-            refounds: false,
+            mode: replica::Mode::Standard,
             has_leader_work: true,
             data_dir: None,
             has_default_data_dir: false,
@@ -211,7 +211,7 @@ impl NodeBuilder {
     /// one, or that the clock is set. **The broker must be a single process.** If a bridge between brokers is cut, each
     /// side may have a leader.
     pub fn refound(mut self) -> NodeBuilder {
-        self.refounds = true;
+        self.mode = replica::Mode::Elect;
         self.auto()
     }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use replica::HandOver;
+use replica::Preset;
 
 use crate::brokers::connection::Mqtt;
 use crate::error::{Error, Result};
@@ -67,13 +67,18 @@ impl RaftNode {
         B: TryInto<Mqtt, Error: Into<Error>>,
     {
         let mqtt = broker.try_into().map_err(Into::into)?;
+        let Preset {
+            tiebreaker,
+            hand_over,
+            follows_clear_changes,
+        } = Preset::ELECT;
         let node = RaftNode::initialize(mqtt, name)
             .refound()
-            .tiebreaker("broker")
-            .hand_over(Some(HandOver::EAGER))
+            .tiebreaker(tiebreaker.to_string())
+            .hand_over(Some(hand_over))
             .insecure();
         Ok(NodeBuilder {
-            follows_clear_changes: true,
+            follows_clear_changes,
             has_default_data_dir: true,
             ..node
         })

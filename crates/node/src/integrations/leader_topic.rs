@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use mqtt::{DisconnectReason, Properties, PublishError};
-use replica::Link;
+use replica::{LeaderRecord, Link};
 
 use crate::brokers::forbidden_topics::ForbiddenTopics;
 use crate::brokers::links::Links;
@@ -14,14 +14,10 @@ pub(crate) const KEYS_ARE_GONE: &str = "the broker remembers that this node stor
 
 /// Whether this is the retained topic `leader`, and lists `node` as storing keys.
 pub(crate) fn lists_keys_on(message: &mqtt::Incoming, node: &str) -> bool {
-    let lists = |hint: serde_json::Value| {
-        hint["keys_on"]
-            .as_array()
-            .is_some_and(|all| all.contains(&node.into()))
-    };
+    let lists = |record: LeaderRecord| record.keys_on.iter().any(|it| it.as_str() == node);
     message.retained
         && message.topic.ends_with("/leader")
-        && serde_json::from_slice(&message.payload).is_ok_and(lists)
+        && LeaderRecord::parse(&message.payload).is_some_and(lists)
 }
 
 #[derive(Default)]

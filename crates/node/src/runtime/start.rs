@@ -296,7 +296,7 @@ impl NodeBuilder {
         if was_interrupted {
             let line = "the last run ended without a shutdown: the process was killed, it crashed, or power failed";
             // Ctrl-C is the usual end of a program of `elect`.
-            if self.refounds {
+            if self.mode.is_elect() {
                 log.info(line)
             } else {
                 log.warn(line)
@@ -314,7 +314,7 @@ impl NodeBuilder {
             .flatten()
             .as_deref()
             .map(in_own_terms);
-        if let Some(warning) = volatile.take_if(|_| !self.refounds) {
+        if let Some(warning) = volatile.take_if(|_| !self.mode.is_elect()) {
             log.warn(&warning);
         }
         let lease_ms = u32::try_from(self.election_timeout.as_millis()).unwrap_or(u32::MAX);
@@ -335,7 +335,7 @@ impl NodeBuilder {
             ring: checked.ring.clone(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             plan: checked.plan.clone(),
-            refound: self.refounds,
+            mode: self.mode,
             hand_over: self.hand_over,
             follows_clear_changes: self.follows_clear_changes,
             autopilot: self.autopilot,
@@ -458,7 +458,7 @@ impl NodeBuilder {
         shared: &Arc<Shared>,
     ) -> JoinSet<()> {
         let mut tasks = JoinSet::new();
-        if self.refounds {
+        if self.mode.is_elect() {
             let (messaging, shared) = (messaging.clone(), Arc::clone(shared));
             let topics = (!begun.opened.replica.is_formed()).then(|| begun.checked.topics.clone());
             tasks.spawn(async move {
@@ -544,10 +544,10 @@ impl NodeBuilder {
             ),
             log: log.clone(),
             volatile: opened.volatile,
-            awaits_keys: self.refounds,
+            awaits_keys: self.mode.is_elect(),
             state: DriverState::default(),
         };
-        driver.cluster_log.refounds = self.refounds;
+        driver.cluster_log.refounds = self.mode.is_elect();
         let mut others = JoinSet::new();
         for api in apis {
             others.spawn(api.run());
@@ -686,7 +686,7 @@ impl NodeBuilder {
             (_, Some(_)) if cfg!(windows) => {
                 return refused("a fence command needs a Unix shell, which Windows lacks: use --tiebreaker broker, or a witness".to_owned());
             }
-            (Some(_), Some(_)) if self.refounds => {
+            (Some(_), Some(_)) if self.mode.is_elect() => {
                 return refused("`elect` has the broker as its tiebreaker: leave --fence out, or use a node with --auto in place of `elect`".to_owned());
             }
             (Some(_), Some(_)) => {
@@ -695,7 +695,7 @@ impl NodeBuilder {
                         .to_owned(),
                 );
             }
-            (Some(_), None) if brokers > 1 && self.refounds => {
+            (Some(_), None) if brokers > 1 && self.mode.is_elect() => {
                 return refused(format!(
                     "`elect` trusts one broker, and {brokers} are given: each could let another node lead. Use one broker, or a node with --auto in place of `elect`"
                 ));

@@ -73,7 +73,7 @@ impl Timing {
         if node.take_over_after.is_some() {
             mqtt = mqtt.limit_backoff(TAKE_OVER_BACKOFF);
         }
-        if node.refounds {
+        if node.mode.is_elect() {
             mqtt = mqtt.limit_backoff(REFOUNDING_BACKOFF);
             if failover.is_none() && node.follows_link {
                 mqtt = mqtt.default_keep_alive(REFOUNDING_KEEP_ALIVE);

@@ -303,7 +303,7 @@ impl TestCluster {
         let has_default_timing =
             node.follows_link && node.failover.is_none() && node.heartbeat_interval.is_none();
         // A node that may create a new cluster first waits out the long lease, so a short timeout would gain little.
-        if has_default_timing && !node.refounds {
+        if has_default_timing && !node.mode.is_elect() {
             // It still follows the link, so that it grows on an overloaded machine.
             node.election_timeout = ELECTION_TIMEOUT;
         }

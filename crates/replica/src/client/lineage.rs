@@ -6,6 +6,7 @@
 //! A client of a cluster with keys follows only a restored or recovered one. Otherwise it keeps waiting for its own.
 
 use protocol::channel::keys::ClusterId;
+use protocol::leader_record::LeaderRecord;
 use protocol::state::Watched;
 use protocol::state::tokens::LEAST_TERM_RAISE;
 use protocol::wire::{Ancestry, Formation, Hello};
@@ -13,12 +14,11 @@ use raft::ClientId;
 
 use super::requests::Requests;
 use super::{Client, ClientEffect, ClientEvent};
-use crate::formation::evidence::ClusterHint;
 
 #[derive(Default)]
 pub(super) struct Lineage {
     /// The last message on the topic `leader`.
-    hint: Option<ClusterHint>,
+    hint: Option<LeaderRecord>,
     /// The client's cluster was last known to store no keys.
     is_replaceable: bool,
     /// The highest term in which a node has named a leader.
@@ -33,7 +33,8 @@ impl Lineage {
 }
 
 impl Client {
-    pub(super) fn note_hint(&mut self, hint: ClusterHint, term: Option<u64>) {
+    pub(super) fn note_hint(&mut self, hint: LeaderRecord) {
+        let term = hint.term.map(|term| term.0);
         if let Some(last) = self.lineage.hint.replace(hint)
             && self.cluster_id().and_then(|id| last.is_of(id)) == Some(true)
         {

@@ -20,6 +20,7 @@ use protocol::channel::endpoint::{Endpoint, Incoming, Publish};
 use protocol::channel::keys::{ClusterId, Incarnation, KeyRing, Nonces};
 use protocol::channel::link::{Link, Session};
 use protocol::channel::refused::Refused;
+use protocol::leader_record::LeaderRecord;
 use protocol::name::Name;
 use protocol::state::{Cursor, KeyRange, Watched};
 use protocol::topic::{Topic, Topics};
@@ -31,7 +32,6 @@ use raft::{ClientId, Index, Term, Time};
 
 use crate::client::requests::{Requests, Token, older_leader};
 use crate::client::watches::ClientWatches;
-use crate::formation::evidence::ClusterHint;
 
 /// How soon a client asks all nodes again; doubled while the answers name no leader.
 const ASK_INTERVAL: Duration = Duration::from_millis(200);
@@ -455,13 +455,12 @@ impl Client {
     /// The leader says so for all MQTT clients. It is a hint which node to ask and nothing more: a node that
     /// does not lead names the one that does. Before the first answer of a node it may be long outdated.
     fn on_leader_hint(&mut self, payload: &[u8]) {
-        let hint: Option<serde_json::Value> = serde_json::from_slice(payload).ok();
-        let leader = hint.as_ref().and_then(|hint| hint["leader"].as_str());
-        let term = hint.as_ref().and_then(|hint| hint["term"].as_u64());
-        if let Some(hint) = &hint {
-            self.note_hint(ClusterHint::of(hint), term);
-        }
-        if let Some(leader) = leader.and_then(name)
+        let Some(record) = LeaderRecord::parse(payload) else {
+            return;
+        };
+        let (leader, term) = (record.leader.clone(), record.term.map(|term| term.0));
+        self.note_hint(record);
+        if let Some(leader) = leader
             && self.endpoint.has_joined()
         {
             let is_same = self.leader.as_ref() == Some(&leader);

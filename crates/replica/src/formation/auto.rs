@@ -381,8 +381,8 @@ mod tests {
         Time(ms * 1_000)
     }
 
-    fn hint(leader: &str) -> Vec<u8> {
-        format!(r#"{{"v":1,"leader":"{leader}"}}"#).into_bytes()
+    fn hint(leader: &str) -> Option<crate::LeaderRecord> {
+        crate::LeaderRecord::parse(format!(r#"{{"v":1,"leader":"{leader}"}}"#).as_bytes())
     }
 
     /// The trouble at `ms`, or whether it founds.
@@ -481,7 +481,7 @@ mod tests {
         {
             let mut a = lobby("a");
             advance(&mut a, 0).expect("no trouble");
-            a.evidence.on_hint(&topic(), &hint(leader));
+            a.evidence.on_hint(&topic(), hint(leader));
             if has_company {
                 a.evidence.on_status(&named("b"), true);
             }
@@ -491,7 +491,7 @@ mod tests {
             };
             let expected = if founds { Ok(true) } else { Err(stopped) };
             assert_eq!(advance(&mut a, 1_000), expected, "{leader} {has_company}");
-            a.evidence.on_hint(&topic(), b"");
+            a.evidence.on_hint(&topic(), None);
             assert_eq!(advance(&mut a, 2_000), Ok(true));
         }
     }
@@ -501,7 +501,7 @@ mod tests {
     fn a_node_that_begins_anew_is_no_company_any_more() {
         let mut a = lobby("a");
         advance(&mut a, 0).expect("no trouble");
-        a.evidence.on_hint("raft/plant/leader", &hint("a"));
+        a.evidence.on_hint("raft/plant/leader", hint("a"));
         a.evidence.on_status(&named("b"), true);
         assert!(matches!(
             advance(&mut a, 1_000),

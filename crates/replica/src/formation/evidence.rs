@@ -18,14 +18,11 @@
 use std::collections::BTreeSet;
 
 use protocol::channel::keys::ClusterId;
+use protocol::leader_record::LeaderRecord;
 use protocol::name::Name;
-use serde_json::Value;
 
 use crate::presence::MAX_NODES;
 use crate::trouble::Trouble;
-
-/// The most members that the topic `leader` lists as storing keys.
-pub(crate) const MAX_HOLDERS: usize = 16;
 
 /// The data directory of another node on this machine that holds user keys.
 #[derive(Clone, Debug)]
@@ -36,41 +33,11 @@ pub struct KeysOnDisk {
     pub cluster: ClusterId,
 }
 
-/// The fields of the topic `leader` that describe the cluster. Any MQTT client may have written them.
-#[derive(Clone, Debug)]
-pub(crate) struct ClusterHint {
-    leader: Option<Name>,
-    /// Missing before version 0.4, as is `keys_on`.
-    cluster_id: Option<String>,
-    keys_on: Vec<Name>,
-}
-
-impl ClusterHint {
-    pub(crate) fn of(json: &Value) -> ClusterHint {
-        let name = |value: &Value| Name::new(value.as_str()?).ok();
-        let holders = json["keys_on"].as_array().into_iter().flatten();
-        ClusterHint {
-            leader: name(&json["leader"]),
-            cluster_id: json["cluster_id"].as_str().map(str::to_owned),
-            keys_on: holders.take(MAX_HOLDERS).filter_map(name).collect(),
-        }
-    }
-
-    /// Whether the hint is about this cluster, if it says.
-    pub(crate) fn is_of(&self, cluster: ClusterId) -> Option<bool> {
-        Some(*self.cluster_id.as_ref()? == cluster.to_string())
-    }
-
-    pub(crate) fn has_keys(&self) -> bool {
-        !self.keys_on.is_empty()
-    }
-}
-
 /// The evidence that a process has collected.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Evidence {
     /// The topic `leader`, and its last message.
-    hint: Option<(String, ClusterHint)>,
+    hint: Option<(String, LeaderRecord)>,
     /// Other nodes that have been in a cluster, according to their statuses.
     members: BTreeSet<Name>,
     /// Nodes of this node's cluster that have said that they store keys.
@@ -80,9 +47,8 @@ pub(crate) struct Evidence {
 
 impl Evidence {
     /// Takes a message on the topic `leader`. An empty one is an operator's word that the cluster is gone.
-    pub(crate) fn on_hint(&mut self, topic: &str, payload: &[u8]) {
-        let hint = ClusterHint::of(&serde_json::from_slice(payload).unwrap_or_default());
-        self.hint = (!payload.is_empty()).then(|| (topic.to_owned(), hint));
+    pub(crate) fn on_hint(&mut self, topic: &str, record: Option<LeaderRecord>) {
+        self.hint = record.map(|record| (topic.to_owned(), record));
     }
 
     /// A status shows that another node has been in a cluster, or that it has just started with an empty disk.

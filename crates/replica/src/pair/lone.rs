@@ -102,7 +102,7 @@ impl Pair {
         let has_reason = match &self.timed {
             _ if self.is_vouched() => true,
             _ if node.split_brain.has_foreign_nodes() => false,
-            _ if node.split_brain.refounds() && node.store.is_free_of_user_keys() => false,
+            _ if node.mode.is_elect() && node.store.is_free_of_user_keys() => false,
             _ if node.is_cut_off && self.may_work_offline => true,
             Some(_) => has_rival,
             None => has_rival && !node.is_cut_off && node.is_exclusive(),

@@ -10,11 +10,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use protocol::leader_record::LeaderRecord;
 use protocol::name::Name;
 use raft::Time;
 
 use super::{Action, Situation};
-use crate::stored_hint::StoredHint;
 
 /// How soon the records of old files are proposed again if they have not been applied.
 const PROPOSE_AGAIN: Duration = Duration::from_secs(2);
@@ -28,7 +28,9 @@ const MAX_LISTED: usize = 48;
 #[derive(Default)]
 pub(super) struct OldFiles {
     /// The last message on the topic `leader`.
-    hint: Option<StoredHint>,
+    hint: Option<LeaderRecord>,
+    /// That message was signed with a cluster key that this node lacks.
+    pub(super) has_other_key: bool,
     missed: Option<Missed>,
     unchanged: Option<Unchanged>,
 }
@@ -56,16 +58,20 @@ fn tagged(service: &str, fingerprint: &str) -> Vec<u8> {
 }
 
 impl OldFiles {
-    pub(super) fn on_hint(&mut self, hint: Option<StoredHint>) {
-        self.hint = hint;
+    pub(super) fn on_hint(&mut self, hint: Option<&LeaderRecord>, is_verified: bool) {
+        self.has_other_key = !is_verified && hint.is_some_and(|it| it.tag.is_some());
+        self.hint = hint.cloned();
     }
 
     /// The peer's hint, if it is from after the end of this node's log. A broker that has lost power may keep an older one.
-    pub(super) fn newer_hint(&self, node: &Situation<'_>, peer: &Name) -> Option<&StoredHint> {
+    pub(super) fn newer_hint(&self, node: &Situation<'_>, peer: &Name) -> Option<&LeaderRecord> {
         let raft = node.raft?;
         let configured = Some(raft.configuration_index().0);
-        let hint = self.hint.as_ref().filter(|it| it.leader == peer.as_str())?;
-        let is_newer = hint.term > raft.last().term.0
+        let hint = self
+            .hint
+            .as_ref()
+            .filter(|it| it.leader.as_ref() == Some(peer))?;
+        let is_newer = hint.term > Some(raft.last().term)
             || hint.alone > configured
             || !node.is_voter(node.key) && hint.alone == configured;
         is_newer.then_some(hint)

@@ -78,7 +78,9 @@ impl Pair {
             .as_ref()
             .and_then(|it| it.old_files.newer_hint(node, &node.rival()?));
         let is_hinted = hint.is_some_and(|hint| {
-            hint.has_other_key
+            self.timed
+                .as_ref()
+                .is_some_and(|it| it.old_files.has_other_key)
                 && hint.alone.is_some()
                 && hint.cluster_id == node.cluster_id.map(|id| id.to_string())
         });

@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use protocol::channel::frame::{Header, VERSION};
 use protocol::channel::link::{Link, Session};
+use protocol::leader_record::LeaderRecord;
 use protocol::name::Name;
 use protocol::topic::Topic;
 use protocol::wire::{Hello, PairReport, Report, name};
@@ -17,7 +18,6 @@ use super::old_files::OldFiles;
 use super::peer::{rivals, votes_alone};
 use super::silence::Silence;
 use super::{Action, Pair, PairEvent, Situation};
-use crate::stored_hint::StoredHint;
 use crate::trouble::Trouble;
 
 /// How long a node waits before it reports that. A peer that is there answers sooner.
@@ -197,10 +197,11 @@ impl Pair {
         }
     }
 
-    /// Takes note of a message on the topic `leader`, and returns whether this node has a use for it.
-    pub(crate) fn on_leader_hint(&mut self, hint: Option<StoredHint>) -> bool {
-        let timed = self.timed.as_mut();
-        timed.map(|it| it.old_files.on_hint(hint)).is_some()
+    /// Takes note of a message on the topic `leader`.
+    pub(crate) fn on_leader_hint(&mut self, hint: Option<&LeaderRecord>, is_verified: bool) {
+        if let Some(timed) = &mut self.timed {
+            timed.old_files.on_hint(hint, is_verified);
+        }
     }
 
     /// The broker has delivered a status that is signed with the cluster key.

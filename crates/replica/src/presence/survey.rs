@@ -97,7 +97,8 @@ impl Survey {
     /// Takes a message. Any but a node's status and the topic `leader` is ignored.
     pub fn take(&mut self, topic: &str, payload: &[u8]) {
         if topic == self.leader_topic() {
-            self.evidence.on_hint(topic, payload);
+            self.evidence
+                .on_hint(topic, crate::LeaderRecord::parse(payload));
         } else if self.nodes.len() < MAX_STATUSES {
             let read = self.read(topic, payload);
             self.nodes.extend(read);

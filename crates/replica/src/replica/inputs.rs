@@ -203,8 +203,8 @@ impl Replica {
         payload: &Bytes,
         retained: bool,
     ) -> Result<(), Refused> {
-        let is_noted = self.note_leader_hint(topic, payload);
-        if self.is_leader_hint(topic, payload, retained) || is_noted {
+        if topic.strip_prefix(self.endpoint.topics.root()) == Some("/leader") {
+            self.on_leader_record(topic, payload, retained);
             return Ok(());
         }
         if let Some(node) = self.endpoint.topics.flag_of(topic) {

@@ -45,6 +45,7 @@ use raft::{ClientId, Durable, Lease, NodeKey, Raft, Settings, Time};
 use crate::client::requests::Requests;
 use crate::failover::Failover;
 use crate::formation::Lobby;
+use crate::mode::Mode;
 use crate::pair::Pair;
 use crate::presence::session_plan::SessionPlan;
 use crate::presence::{Presence, PresenceEvent};
@@ -103,6 +104,7 @@ enum Phase {
 
 /// One node of a cluster, as a pure state machine.
 pub struct Replica {
+    mode: Mode,
     endpoint: Endpoint,
     lobby: Lobby,
     presence: Presence,
@@ -237,7 +239,7 @@ impl Replica {
             version,
             hand_over,
             follows_clear_changes,
-            refound,
+            mode,
             autopilot,
             relinquish_timeout,
             frame_version,
@@ -273,12 +275,14 @@ impl Replica {
         endpoint.has_several = has_local_clients;
         // A pre-vote after a will delays writes by a round trip, which only a plain node with the default lease notices.
         let is_patient = options.election_timeout > raft::Options::default().election_timeout;
-        let rides_out_outages = refound || failover.is_some() || is_patient;
+        let rides_out_outages = mode.is_elect() || failover.is_some() || is_patient;
         let set_lease = failover.map_or(settings.lease(), |it| it.long_lease(Duration::ZERO));
         let longest_lease = Settings::LONG_LEASE.max(set_lease);
         let mut replica = Replica {
+            mode,
             endpoint,
-            lobby: Lobby::new(name, key, plan, settings, witness, holds).refounding(refound),
+            lobby: Lobby::new(name, key, plan, settings, witness, holds)
+                .refounding(mode.is_elect()),
             presence: Presence::default(),
             requests: Requests::new(client),
             store: Store::default().bounded(bounds),
@@ -286,10 +290,10 @@ impl Replica {
             consensus: ConsensusState::new(durable),
             // Programs for 1.2.1 may each set another timeout.
             options: raft::Options {
-                covers_lease: refound || options.covers_lease,
+                covers_lease: mode.is_elect() || options.covers_lease,
                 rides_out_outages,
                 // Any other node would have to listen for the longest lease before it leads.
-                reconnect_wait: u32::from(refound) * Settings::default().lease(),
+                reconnect_wait: u32::from(mode.is_elect()) * Settings::default().lease(),
                 ..options
             },
             phase: Phase::Waiting,
@@ -309,7 +313,7 @@ impl Replica {
             effects: Vec::new(),
             name_probe: NameProbe::new(now),
             duplicates: Duplicates::default(),
-            split_brain: SplitBrain::new(refound, longest_lease),
+            split_brain: SplitBrain::new(mode, longest_lease),
             log_summary: SummaryCache::default(),
             membership: Membership::new(),
             autopilot: AutopilotState::new(autopilot),

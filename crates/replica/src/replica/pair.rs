@@ -2,23 +2,20 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use protocol::channel::endpoint::{Endpoint, Publish};
 use protocol::channel::keys::Nonces;
 use protocol::channel::link::Link;
 use protocol::name::Name;
 use protocol::topic::Topic;
-use protocol::wire::{Body, Hello, PairStatus, TakeOver, Tiebreaker, Write};
+use protocol::wire::{Body, Hello, PairStatus, Tiebreaker, Write};
 use raft::{MemberChange, NodeKey, Raft, Time};
 
 use super::split_brain::situation;
-use crate::formation::evidence::Evidence;
 use crate::pair::flag::Flag;
 use crate::pair::tiebreak::{self, Owner};
 use crate::pair::{Action, Loss, Pair, PairEvent, Situation};
 use crate::presence::Interest;
 use crate::replica::{Effect, Event, Phase, Replica, TransferReason};
-use crate::stored_hint::StoredHint;
 use crate::trouble::Trouble;
 
 macro_rules! pair_situation {
@@ -173,42 +170,6 @@ impl Replica {
         }
     }
 
-    /// Carries out [`Input::TakeOver`](crate::Input::TakeOver). It does nothing unless the node waits for others.
-    pub(super) fn order_take_over(&mut self) {
-        if self.split_brain.refounds() && self.reaches_broker() {
-            self.split_brain.forget_superior();
-            if self.awaits_keys() {
-                // Other nodes wait for the same hint.
-                let cleared = Publish::retained(self.endpoint.topics.leader(), Bytes::new());
-                self.effects.push(Effect::Publish(cleared));
-                self.lobby.evidence = Evidence::default();
-                return;
-            }
-        }
-        let (incarnation, term) = (self.endpoint.incarnation.0, self.term());
-        self.on_take_over(TakeOver { incarnation, term });
-    }
-
-    /// Whether this node has no keys, and waits for the nodes that have them.
-    fn awaits_keys(&self) -> bool {
-        let node = self.situation();
-        matches!(
-            self.lobby.standing_trouble(),
-            Some(
-                Trouble::KeysOffline { .. }
-                    | Trouble::KeysOnDisk { .. }
-                    | Trouble::Leaderless { .. }
-            )
-        ) || self.lobby.awaits_founder(self.now)
-            || self.no_quorum().is_some()
-                && node.is_free_of_keys()
-                && node.cluster_has_keys()
-                && !node
-                    .evidence
-                    .peers_with_keys()
-                    .any(|peer| self.presence.get(peer).is_some())
-    }
-
     /// A session with a broker has begun or ended, or the cluster key has changed.
     pub(super) fn on_pair_session(&mut self, was_cut_off: bool) {
         if let Some(pair) = &mut self.pair {
@@ -224,35 +185,6 @@ impl Replica {
         let Endpoint { ring, topics, .. } = &self.endpoint;
         let flag = Flag::parse(ring, &topics.flag(owner), payload);
         self.with_pair(|pair, node, _| pair.on_flag(node, owner, flag, is_read));
-    }
-
-    /// Shows the pair a message on the topic `leader`, and returns whether it has taken it.
-    pub(super) fn note_leader_hint(&mut self, topic: &str, payload: &Bytes) -> bool {
-        let is_hint = topic.strip_prefix(self.endpoint.topics.root()) == Some("/leader");
-        let pair = self.pair.as_mut().filter(|_| is_hint);
-        pair.is_some_and(|pair| {
-            pair.on_leader_hint(StoredHint::parse(&self.endpoint.ring, topic, payload))
-        })
-    }
-
-    pub(super) fn on_take_over(&mut self, order: TakeOver) {
-        let outage = self.no_quorum();
-        let is_meant =
-            order.incarnation == self.endpoint.incarnation.0 && order.term == self.term();
-        if is_meant && outage.is_some() && self.split_brain.refounds() && self.reaches_broker() {
-            if !self.is_best_survivor() {
-                return;
-            }
-            if let Some(Trouble::NoQuorum { missing, .. }) = &outage
-                && !self.situation().is_free_of_keys()
-            {
-                return self.take_over(PairEvent::GoesAlone {
-                    peer: missing.join(", "),
-                    by: None,
-                });
-            }
-        }
-        self.with_pair(|pair, node, _| pair.on_order(node, order, outage.as_ref()));
     }
 
     /// Takes over from a peer that is back without its data, unless this node could not go on anyway.
@@ -372,7 +304,7 @@ impl Replica {
     }
 
     /// Goes on as the only voter, with terms and tokens far ahead, and reports that as `event`.
-    fn take_over(&mut self, event: PairEvent) {
+    pub(super) fn take_over(&mut self, event: PairEvent) {
         let floor = self.with_split_brain(|split, node, _| split.on_take_over(node));
         self.with_pair(|pair, node, _| pair.on_take_over(node, floor));
         let terms = self.split_brain.take_over_term(&self.situation());

@@ -21,6 +21,7 @@ macro_rules! situation {
             name: &$node.endpoint.name,
             key: $node.endpoint.key,
             incarnation: $node.endpoint.incarnation,
+            mode: $node.mode,
             witness: $node.witness,
             is_running: $node.phase == Phase::Running,
             is_connected: $node.can_work(),
@@ -44,7 +45,7 @@ macro_rules! situation {
             can_raise_tokens: $node.split_brain.has_token_floor()
                 && $node.all_speak(Write::RAISE_VERSION),
             pair_skipped_tokens: $node.pair_skipped_tokens(),
-            rejoins: $node.split_brain.refounds()
+            rejoins: $node.mode.is_elect()
                 || $node.pair.as_ref().is_some_and(Pair::takes_over_by_time),
             awaits_permit: $node.awaits_permit(),
             lacks_permit_for_lease: $node.lacks_permit_for_lease(),
@@ -132,7 +133,7 @@ impl Replica {
 
     /// Checks each broadcast of another cluster, since any of them may have renewed a lease.
     pub(super) fn note_foreign_broadcast(&mut self, topic: &Topic, payload: &Bytes) {
-        if self.split_brain.refounds()
+        if self.mode.is_elect()
             && matches!(topic, Topic::Broadcast { .. })
             && let Some((_, sender)) = self.endpoint.foreign_sender(topic, payload)
         {
@@ -156,9 +157,7 @@ impl Replica {
         let is_alone = |raft: &raft::Raft| raft.configuration().member_count() == 1;
         // With `refound`, a program can take over from any number of voters.
         let is_ranked = || {
-            self.split_brain.refounds()
-                || self.is_in_pair()
-                || self.raft.as_ref().is_some_and(is_alone)
+            self.mode.is_elect() || self.is_in_pair() || self.raft.as_ref().is_some_and(is_alone)
         };
         let pair = self.pair.as_ref().filter(|_| is_ranked());
         pair.map(Pair::skipped_tokens)

@@ -6,13 +6,18 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use bytes::Bytes;
+use protocol::channel::endpoint::Publish;
 use protocol::channel::keys::Incarnation;
 use protocol::name::Name;
 use protocol::wire::{Body, Hello, TakeOver};
 use raft::{LogPosition, NodeKey, Time};
 
+use crate::formation::evidence::Evidence;
+use crate::pair::PairEvent;
 use crate::presence::OBSERVER;
-use crate::replica::Replica;
+use crate::replica::{Effect, Replica};
+use crate::trouble::Trouble;
 
 /// How long an online node may take to answer, and the same in commit times. Answers count for twice as long.
 const ANSWER_TIME: Duration = Duration::from_secs(3);
@@ -33,10 +38,66 @@ struct Survivor {
 }
 
 impl Replica {
+    /// Carries out [`Input::TakeOver`](crate::Input::TakeOver). It does nothing unless the node waits for others.
+    pub(super) fn order_take_over(&mut self) {
+        if self.mode.is_elect() && self.reaches_broker() {
+            self.split_brain.forget_superior();
+            if self.awaits_keys() {
+                // Other nodes wait for the same hint.
+                let cleared = Publish::retained(self.endpoint.topics.leader(), Bytes::new());
+                self.effects.push(Effect::Publish(cleared));
+                self.lobby.evidence = Evidence::default();
+                return;
+            }
+        }
+        let (incarnation, term) = (self.endpoint.incarnation.0, self.term());
+        self.on_take_over(TakeOver { incarnation, term });
+    }
+
+    /// Whether this node has no keys, and waits for the nodes that have them.
+    fn awaits_keys(&self) -> bool {
+        let node = self.situation();
+        matches!(
+            self.lobby.standing_trouble(),
+            Some(
+                Trouble::KeysOffline { .. }
+                    | Trouble::KeysOnDisk { .. }
+                    | Trouble::Leaderless { .. }
+            )
+        ) || self.lobby.awaits_founder(self.now)
+            || self.no_quorum().is_some()
+                && node.is_free_of_keys()
+                && node.cluster_has_keys()
+                && !node
+                    .evidence
+                    .peers_with_keys()
+                    .any(|peer| self.presence.get(peer).is_some())
+    }
+
+    pub(super) fn on_take_over(&mut self, order: TakeOver) {
+        let outage = self.no_quorum();
+        let is_meant =
+            order.incarnation == self.endpoint.incarnation.0 && order.term == self.term();
+        if is_meant && outage.is_some() && self.mode.is_elect() && self.reaches_broker() {
+            if !self.is_best_survivor() {
+                return;
+            }
+            if let Some(Trouble::NoQuorum { missing, .. }) = &outage
+                && !self.situation().is_free_of_keys()
+            {
+                return self.take_over(PairEvent::GoesAlone {
+                    peer: missing.join(", "),
+                    by: None,
+                });
+            }
+        }
+        self.with_pair(|pair, node, _| pair.on_order(node, order, outage.as_ref()));
+    }
+
     /// The end of this node's log, if it has keys and could take over.
     pub(super) fn log_end_as_survivor(&self) -> Option<LogPosition> {
         let raft = self.raft.as_ref()?;
-        let could = self.split_brain.refounds()
+        let could = self.mode.is_elect()
             && !self.is_led()
             && !self.witness
             && !self.situation().is_free_of_keys();
@@ -74,7 +135,7 @@ impl Replica {
     }
 
     /// Returns whether this node is the one to take over. If not, it asks the others or passes the order on.
-    pub(super) fn is_best_survivor(&mut self) -> bool {
+    fn is_best_survivor(&mut self) -> bool {
         let (now, limit) = (self.now, self.time_limit(ANSWER_TIME, ANSWER_COMMITS));
         let round = self
             .survivors

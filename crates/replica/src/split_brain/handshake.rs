@@ -253,7 +253,7 @@ impl SplitBrain {
         leader: &Name,
         state: &ForeignClusterState,
     ) {
-        if !self.refounding.is_on || state.is_fork || !state.report.leads {
+        if !node.mode.is_elect() || state.is_fork || !state.report.leads {
             return;
         }
         if state.outranks_us() && state.has_keys && node.is_led && !node.is_free_of_keys() {
@@ -290,7 +290,7 @@ impl SplitBrain {
     /// nothing but the founders' names ranks the two. Claims go on in one of them, exclusive leadership in neither.
     fn awaits_operator(&self, node: &Situation<'_>) -> bool {
         // The other cluster holds no keys either, or it would rank first.
-        let has_nothing_to_lose = || self.refounding.is_on && node.is_free_of_keys();
+        let has_nothing_to_lose = || node.mode.is_elect() && node.is_free_of_keys();
         let others = &self.others;
         others.all().any(|(_, _, state)| state.is_deliberate)
             || others

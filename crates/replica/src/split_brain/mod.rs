@@ -41,6 +41,7 @@ use protocol::name::Name;
 use protocol::wire::Write;
 use raft::{NodeKey, Time};
 
+use crate::mode::Mode;
 use crate::pair::Loss;
 use crate::trouble::Trouble;
 use contact::Contact;
@@ -93,10 +94,10 @@ pub(crate) struct SplitBrain {
 }
 
 impl SplitBrain {
-    pub(crate) fn new(refounds: bool, longest_lease: Duration) -> SplitBrain {
+    pub(crate) fn new(mode: Mode, longest_lease: Duration) -> SplitBrain {
         SplitBrain {
-            contact: refounds.then(|| Contact::new(longest_lease)),
-            refounding: Refounding::new(refounds),
+            contact: mode.is_elect().then(|| Contact::new(longest_lease)),
+            refounding: Refounding::new(mode.is_elect()),
             ..SplitBrain::default()
         }
     }
@@ -151,11 +152,6 @@ impl SplitBrain {
     /// Whether a frame of another cluster id is to be opened now, to see who has sent it.
     pub(crate) fn may_open_frame(&mut self, now: Time) -> bool {
         self.others.may_open_frame(now)
-    }
-
-    /// Whether this node gives up a cluster that has lost its majority.
-    pub(crate) fn refounds(&self) -> bool {
-        self.refounding.is_on
     }
 
     pub(crate) fn has_foreign_nodes(&self) -> bool {

@@ -1,7 +1,7 @@
 //! A cluster that holds no keys and has lost its majority is given up, and the nodes that are left found a new one.
 //!
 //! This is for programs that only want a leader, and that may lose a name or a disk at any start
-//! ([`Config::refound`](crate::Config::refound)). A node leaves as in `retire.rs`, and `formation/auto.rs` has it
+//! ([`Mode::Elect`](crate::Mode::Elect)). A node leaves as in `retire.rs`, and `formation/auto.rs` has it
 //! found without waiting for the old cluster. If that comes back, the two meet as any two clusters do
 //! (`handshake.rs`): one of them leads, and the other ends.
 //!
@@ -121,7 +121,7 @@ impl SplitBrain {
     /// Starting there saves the election that would raise the term later.
     pub(crate) fn founding_term(&self, node: &Situation<'_>) -> Term {
         let is_auto = node.formation.is_some_and(|ours| ours.is_auto());
-        let known = match self.refounding.is_on && is_auto {
+        let known = match node.mode.is_elect() && is_auto {
             true => node
                 .store
                 .term_at(self.highest_known(node).term, node.clock),
@@ -132,7 +132,7 @@ impl SplitBrain {
 
     /// Leaves a cluster that has been without its majority for long enough.
     pub(crate) fn consider_refounding(&mut self, node: &Situation<'_>) {
-        if !self.refounding.is_on {
+        if !node.mode.is_elect() {
             return;
         }
         self.record_signs_of_life(node);

@@ -162,7 +162,7 @@ impl SplitBrain {
         let ours_may_end = ours.is_auto() && node.is_free_of_keys();
         let theirs_may_end = theirs.is_auto() && standing.is_free_of_keys;
         let outcome = match rank {
-            None if self.refounding.is_on && theirs_may_end && node.is_led => Outcome::Theirs,
+            None if node.mode.is_elect() && theirs_may_end && node.is_led => Outcome::Theirs,
             None => Outcome::Neither,
             Some(rank) if ours_may_end && (!rank.is_first() || node.is_stranded()) => Outcome::Ours,
             // The other cluster joins none that has no leader.

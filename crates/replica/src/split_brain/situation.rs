@@ -12,6 +12,7 @@ use raft::{NodeKey, Raft, Term, Time};
 
 use super::summary::{LogSummary, SummaryCache};
 use crate::formation::evidence::Evidence;
+use crate::mode::Mode;
 use crate::pair::peer::votes_alone;
 use crate::presence::Presence;
 use crate::presence::agreed::Agreed;
@@ -24,6 +25,7 @@ pub(crate) struct Situation<'a> {
     pub(crate) name: &'a Name,
     pub(crate) key: NodeKey,
     pub(crate) incarnation: Incarnation,
+    pub(crate) mode: Mode,
     pub(crate) witness: bool,
     /// Its name was found free, and it has not stopped.
     pub(crate) is_running: bool,

@@ -3,23 +3,19 @@
 use std::time::Duration;
 
 use protocol::name::Metric;
-use protocol::wire::Tiebreaker;
 use raft::Durable;
 
 use super::auto::config;
 use super::world::{World, name};
-use crate::replica::{Bequest, Config, Event, HandOver, Input};
+use crate::replica::{Bequest, Config, Event, Input};
 
 pub(super) const SECOND: Duration = Duration::from_secs(1);
 pub(super) const NAMES: [&str; 9] = ["a", "b", "c", "d", "e", "f", "g", "h", "i"];
 const STEP: Duration = Duration::from_millis(20);
 
 pub(super) fn elect(config: &mut Config) {
-    config.refound = true;
-    config.tiebreaker = Some(Tiebreaker::Broker);
+    *config = config.clone().electing();
     config.metric = Metric::new(50.0).unwrap();
-    config.hand_over = Some(HandOver::EAGER);
-    config.follows_clear_changes = true;
 }
 
 pub(super) struct Fleet {
@@ -47,7 +43,7 @@ impl Fleet {
     }
 
     pub(super) fn of(names: &[&str]) -> Fleet {
-        Fleet::new(|config| config.refound = true).with(names)
+        Fleet::new(|config| config.mode = crate::Mode::Elect).with(names)
     }
 
     /// Starts these nodes, and waits until they have their votes.

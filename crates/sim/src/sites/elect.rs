@@ -7,9 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use raft::Time;
-use replica::{
-    Bequest, Config, Failover, HandOver, Input, Metric, Name, Replica, WorkEnd, WorkHistory,
-};
+use replica::{Bequest, Config, Failover, Input, Metric, Name, Replica, WorkEnd, WorkHistory};
 
 use super::SiteEvent;
 use crate::broker::Retained;
@@ -105,12 +103,9 @@ impl Profile {
             return config;
         }
         Config {
-            refound: true,
-            hand_over: Some(HandOver::EAGER),
-            follows_clear_changes: true,
             failover: self.failover(),
             raft: self.failover().map_or(config.raft, Failover::options),
-            ..config
+            ..config.electing()
         }
     }
 }

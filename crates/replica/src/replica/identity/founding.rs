@@ -34,7 +34,7 @@ impl Bequest {
 impl Replica {
     /// Call this after [`Event::Retired`](crate::Event::Retired), with the name that the event carries.
     pub fn bequest(&self, successor: &Name) -> Bequest {
-        let known = match self.split_brain.refounds() {
+        let known = match self.mode.is_elect() {
             true => self.split_brain.highest_known(&self.situation()),
             false => Told::default(),
         };
@@ -53,23 +53,6 @@ impl Replica {
         if bequest.has_lost_majority {
             self.lobby.set_cluster_given_up();
         }
-    }
-
-    /// Takes a message on the topic `leader`. It decides nothing but whether to found, and how far tokens skip.
-    pub(crate) fn is_leader_hint(&mut self, topic: &str, payload: &[u8], retained: bool) -> bool {
-        let root = self.endpoint.topics.root();
-        let is_hint = topic.strip_prefix(root) == Some("/leader");
-        if is_hint {
-            self.lobby.evidence.on_hint(topic, payload);
-            if payload.is_empty() {
-                // The operator has given up the nodes that are offline.
-                self.lobby
-                    .evidence
-                    .retain_peers(|peer| self.presence.get(peer).is_some());
-            }
-            self.read_hint(topic, payload, retained);
-        }
-        is_hint
     }
 
     /// A frame that was refused may still tell that others are there.

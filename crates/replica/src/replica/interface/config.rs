@@ -13,6 +13,7 @@ use raft::{NodeKey, Settings};
 
 use crate::failover::Failover;
 use crate::formation::Plan;
+use crate::mode::Mode;
 use crate::replica::Bequest;
 use crate::service_records::ServiceRecords;
 
@@ -29,8 +30,8 @@ pub struct Config {
     pub cluster: Name,
     /// The nodes that form the cluster, if it is formed now.
     pub plan: Plan,
-    /// With [`Plan::Auto`]: a cluster that holds no keys and has lost its majority is given up for a new one.
-    pub refound: bool,
+    /// Whether the rules of `elect` apply.
+    pub mode: Mode,
     /// The node's metric at start.
     pub metric: Metric,
     /// The node's tags.
@@ -121,7 +122,7 @@ impl Config {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             hand_over: Some(HandOver::default()),
             follows_clear_changes: false,
-            refound: false,
+            mode: Mode::Standard,
             autopilot: None,
             relinquish_timeout: Duration::from_secs(10),
             frame_version: VERSION,

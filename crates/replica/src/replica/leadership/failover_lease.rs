@@ -104,7 +104,7 @@ impl Replica {
 
     fn find_shorter_failover(&self) -> Option<NodeKey> {
         let own = self.pace.failover.filter(|own| {
-            self.split_brain.refounds() && own.long_lease(Duration::ZERO) > Settings::LONG_LEASE
+            self.mode.is_elect() && own.long_lease(Duration::ZERO) > Settings::LONG_LEASE
         })?;
         let members = self.raft.as_ref()?.configuration().all_members();
         let asked = members.filter_map(|key| self.lease_asked_by(key));

@@ -97,7 +97,7 @@ impl Replica {
     /// Services and locks have their own times to live, so a longer lease would only delay their failover.
     pub(super) fn depends_on_lease(&self) -> bool {
         let is_interested = matches!(self.interest(), Interest::Watching | Interest::Working);
-        self.split_brain.refounds() || (self.pace.has_leader_work && is_interested)
+        self.mode.is_elect() || (self.pace.has_leader_work && is_interested)
     }
 
     /// Looks for a silence that the leader has survived.
@@ -140,7 +140,7 @@ impl Replica {
 
     fn leader_contact(&self, raft: &Raft) -> Option<LeaderContact> {
         let leader = raft.leader().filter(|_| self.can_work())?;
-        let at = match self.split_brain.refounds() && raft.leads() {
+        let at = match self.mode.is_elect() && raft.leads() {
             true => self.split_brain.passed_heartbeat(),
             false => raft.contact_at(),
         };

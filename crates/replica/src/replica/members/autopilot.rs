@@ -96,7 +96,7 @@ impl Replica {
             let is_heard = |key: &NodeKey| raft.follower(*key).is_some_and(|f| f.is_heard);
             configuration.voters.len() < 3 && configuration.learners.keys().any(is_heard)
         };
-        let is_urgent = self.split_brain.refounds() && self.raft.as_ref().is_some_and(awaits_votes);
+        let is_urgent = self.mode.is_elect() && self.raft.as_ref().is_some_and(awaits_votes);
         let interval = if is_urgent { QUICK_INTERVAL } else { INTERVAL };
         self.autopilot.looked_at.map_or(Time(0), |at| at + interval)
     }

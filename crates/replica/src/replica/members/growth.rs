@@ -227,7 +227,7 @@ impl Replica {
     /// Whether a learner could take a vote, and has been there for long enough.
     pub(crate) fn is_spare(&self, key: NodeKey) -> bool {
         let could_vote = |raft| self.could_take_vote(raft, key);
-        let steady = match self.split_brain.refounds() {
+        let steady = match self.mode.is_elect() {
             true => STEADY_IF_REFOUNDING,
             false => STEADY,
         };
@@ -591,7 +591,7 @@ impl Replica {
 
     /// Whether each voter that stops gives up its vote. Without keys, the last node would create a new cluster instead.
     fn shrinks_with_nodes(&self) -> bool {
-        self.split_brain.refounds() && !self.store.is_free_of_user_keys()
+        self.mode.is_elect() && !self.store.is_free_of_user_keys()
     }
 
     /// Whether this voter has to pass its vote on to members that keep running, even if that means waiting for an election.

@@ -167,7 +167,7 @@ impl Replica {
         }
         // Clients cannot tell two histories of one cluster apart. A node of `elect` is about to join the other one, and
         // its own program's requests have to wait for that.
-        let waits = self.split_brain.refounds() && operation.uses_user_keys();
+        let waits = self.mode.is_elect() && operation.uses_user_keys();
         if let Some((leader, _)) = self
             .split_brain
             .senior()

@@ -73,7 +73,7 @@ impl Replica {
             Some(Role::Leader) => "leader",
         };
         // The founder of a new cluster has to start above the terms that any of its nodes has seen.
-        let term = match self.raft.is_none() && self.split_brain.refounds() {
+        let term = match self.raft.is_none() && self.mode.is_elect() {
             true => self.split_brain.told_term(),
             false => self.term(),
         };

@@ -1,18 +1,15 @@
-//! The retained message on the topic `leader`, which names the leader to other MQTT clients. It also tells nodes
-//! whose disks have gone back how far terms and tokens had come; a tag covers those two numbers. Empty nodes
-//! read from it which members store keys (`formation/evidence.rs`).
+//! Publishes and reads the [`LeaderRecord`]. It is only a hint, and decides no election.
 
 use std::time::Duration;
 
 use protocol::channel::endpoint::Publish;
-use protocol::name::Metric;
+use protocol::leader_record::{LeaderRecord, MAX_HOLDERS, Signed};
+use protocol::name::{Metric, Name};
 use protocol::wire::Write;
 use raft::{LeadershipToken, Raft, Role, Term, Time};
 
-use crate::formation::evidence::MAX_HOLDERS;
 use crate::pair::Pair;
 use crate::replica::{Effect, Phase, Replica};
-use crate::stored_hint::{Tagged, tagged};
 
 /// How long the hint still shows keys after the last one is deleted, so that it does not change with every write.
 const KEYS_LINGER: Duration = Duration::from_secs(1);
@@ -53,22 +50,29 @@ impl Replica {
         }
     }
 
-    /// Takes the term and the revision of a hint, if its tag verifies.
-    pub(crate) fn read_hint(&mut self, topic: &str, payload: &[u8], retained: bool) {
-        if let Some(Tagged {
-            leader,
-            term,
-            revision,
-            ..
-        }) = Tagged::verified(&self.endpoint.ring, topic, payload)
-        {
+    /// Passes a message on the topic `leader` to the parts that use it.
+    pub(crate) fn on_leader_record(&mut self, topic: &str, payload: &[u8], retained: bool) {
+        let record = LeaderRecord::parse(payload);
+        let signed = record
+            .as_ref()
+            .and_then(|it| it.verify(&self.endpoint.ring, topic));
+        let is_own = record.as_ref().and_then(|it| it.leader.as_ref()) == Some(&self.endpoint.name);
+        if let Some(pair) = &mut self.pair {
+            pair.on_leader_hint(record.as_ref(), signed.is_some());
+        }
+        if record.is_none() {
+            // The operator has given up the nodes that are offline.
+            self.lobby
+                .evidence
+                .retain_peers(|peer| self.presence.get(peer).is_some());
+        }
+        self.lobby.evidence.on_hint(topic, record);
+        if let Some(Signed { term, revision }) = signed {
             // Once a node has known a leader, the term is usually that of its own cluster. But where clusters replace
             // each other, another node's hint may be of a cluster that came and went while this node was cut off.
-            let is_own = leader.as_deref() == Some(self.endpoint.name.as_str());
-            let may_be_foreign =
-                self.split_brain.refounds() && (Term(term) > self.term() || !is_own);
+            let may_be_foreign = self.mode.is_elect() && (term > self.term() || !is_own);
             let is_from_before = retained && (!self.has_known_leader() || may_be_foreign);
-            let term = Term(if is_from_before { term } else { 0 });
+            let term = if is_from_before { term } else { Term(0) };
             self.split_brain.on_told(revision, term);
         }
     }
@@ -88,7 +92,7 @@ impl Replica {
     }
 
     /// The members that hold the state, voters first.
-    fn key_holders(&self) -> Vec<&str> {
+    fn key_holders(&self) -> Vec<Name> {
         let Some(configuration) = self.raft.as_ref().map(Raft::configuration) else {
             return Vec::new();
         };
@@ -97,8 +101,8 @@ impl Replica {
             .chain(configuration.learners.keys().copied());
         let names = members
             .filter(|key| !configuration.is_witness(*key))
-            .filter_map(|key| configuration.name(key));
-        let mut names: Vec<&str> = names.take(MAX_HOLDERS).collect();
+            .filter_map(|key| Name::new(configuration.name(key)?).ok());
+        let mut names: Vec<Name> = names.take(MAX_HOLDERS).collect();
         names.sort_unstable();
         names.dedup();
         names
@@ -125,7 +129,7 @@ impl Replica {
             return;
         }
         // This leader is about to skip terms. Until then, the hint may be the only record of the highest one.
-        if self.split_brain.refounds() && self.split_brain.told_term() >= self.term() {
+        if self.mode.is_elect() && self.split_brain.told_term() >= self.term() {
             return;
         }
         if let Some(until) = self.board.hint.doubtful_until {
@@ -137,8 +141,7 @@ impl Replica {
         self.note_given_tokens();
         let shows_keys = self.hint_shows_keys();
         // A leader that has had no answer yet may have missed another cluster's hint, and with it the highest term.
-        let is_unheard =
-            self.split_brain.refounds() && self.split_brain.passed_heartbeat().is_none();
+        let is_unheard = self.mode.is_elect() && self.split_brain.passed_heartbeat().is_none();
         if is_unheard && !shows_keys {
             return;
         }
@@ -172,32 +175,25 @@ impl Replica {
             return;
         }
         let topic = self.endpoint.topics.leader();
-        let tag = self
-            .endpoint
-            .ring
-            .tag(&tagged(&topic, hint.term.0, hint.revision));
-        let mut json = serde_json::json!({
-            "v": 1,
-            "leader": self.endpoint.name.as_str(),
-            "term": hint.term.0,
-            "metric": hint.metric.value(),
-            "since": self.board.hint.led_since.1,
-            "token": hint.token.map(|token| token.0),
-            "revision": hint.revision,
-            "tag": tag,
-            "cluster_id": self.cluster_id().map(|id| id.to_string()),
-        });
-        if shows_keys {
-            json["keys_on"] = self.key_holders().into();
-        }
-        if let Some(index) = hint.alone {
-            json["alone"] = index.into();
-        }
-        if !hint.unchanged.is_empty() {
-            json["unchanged"] = hint.unchanged.clone().into();
-        }
+        let record = LeaderRecord {
+            leader: Some(self.endpoint.name.clone()),
+            term: Some(hint.term),
+            metric: Some(hint.metric.value()),
+            since: self.board.hint.led_since.1,
+            token: hint.token.map(|token| token.0),
+            revision: Some(hint.revision),
+            cluster_id: self.cluster_id().map(|id| id.to_string()),
+            keys_on: if shows_keys {
+                self.key_holders()
+            } else {
+                Vec::new()
+            },
+            alone: hint.alone,
+            unchanged: hint.unchanged.clone(),
+            tag: None,
+        };
         self.board.hint.published = Some(hint);
-        let payload = json.to_string().into_bytes().into();
+        let payload = record.encode(&self.endpoint.ring, &topic).into();
         self.effects
             .push(Effect::Publish(Publish::retained(topic, payload)));
     }

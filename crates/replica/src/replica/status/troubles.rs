@@ -32,7 +32,7 @@ impl Replica {
 
     /// The troubles whose start and end are events. This allocates nothing while there are none.
     fn logged_troubles(&self) -> Vec<Trouble> {
-        let for_library = |outage: Trouble| match self.split_brain.refounds()
+        let for_library = |outage: Trouble| match self.mode.is_elect()
             && outage.is_outage()
             && self.situation().cluster_has_keys()
         {

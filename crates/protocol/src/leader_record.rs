@@ -1,0 +1,156 @@
+//! The retained JSON message on the topic `leader`.
+//!
+//! It names the leader to other MQTT clients, tells empty nodes which members store keys, and records how far terms and
+//! fencing tokens have come. Any MQTT client may write the topic. Only [`Signed`] needs the cluster key.
+
+use raft::Term;
+use serde_json::Value;
+
+use crate::channel::keys::{ClusterId, KeyRing};
+use crate::name::Name;
+
+/// The most members that a record lists as storing keys.
+pub const MAX_HOLDERS: usize = 16;
+
+/// A larger message is unreadable. A record with full lists has about 5 KiB.
+const MAX_SIZE: usize = 16 << 10;
+
+/// The fields of the message, unverified. One that is missing or malformed is empty.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct LeaderRecord {
+    /// The leader's name.
+    pub leader: Option<Name>,
+    /// The leader's term.
+    pub term: Option<Term>,
+    /// The leader's metric.
+    pub metric: Option<f64>,
+    /// When it became leader, in seconds since the Unix epoch.
+    pub since: Option<u64>,
+    /// The fencing token of its lease.
+    pub token: Option<u64>,
+    /// The highest revision that a claim was given.
+    pub revision: Option<u64>,
+    /// The cluster's id. Missing before version 0.4, as is `keys_on`.
+    pub cluster_id: Option<String>,
+    /// The members that store user keys.
+    pub keys_on: Vec<Name>,
+    /// The index of the entry since which the leader of a pair has voted alone.
+    pub alone: Option<u64>,
+    /// Tags of the services' copies that have not changed since then.
+    pub unchanged: Vec<String>,
+    /// The signature of `term` and `revision`. [`LeaderRecord::encode`] computes its own.
+    pub tag: Option<String>,
+}
+
+/// The fields that a holder of the cluster key has signed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Signed {
+    /// The leader's term.
+    pub term: Term,
+    /// The highest revision that a claim was given.
+    pub revision: u64,
+}
+
+impl Signed {
+    fn bytes(self, topic: &str) -> Vec<u8> {
+        format!("leader\n{topic}\n{}\n{}", self.term.0, self.revision).into_bytes()
+    }
+}
+
+impl LeaderRecord {
+    /// Returns `None` if the topic was cleared. An unreadable message is a record without fields, since it still shows
+    /// that there was a cluster.
+    pub fn parse(payload: &[u8]) -> Option<LeaderRecord> {
+        let json: Value = match payload.len() {
+            0 => return None,
+            1..=MAX_SIZE => serde_json::from_slice(payload).unwrap_or_default(),
+            _ => Value::Null,
+        };
+        let text = |value: &Value| value.as_str().map(str::to_owned);
+        let name = |value: &Value| Name::new(value.as_str()?).ok();
+        let list = |field: &str| json[field].as_array().into_iter().flatten();
+        Some(LeaderRecord {
+            leader: name(&json["leader"]),
+            term: json["term"].as_u64().map(Term),
+            metric: json["metric"].as_f64(),
+            since: json["since"].as_u64(),
+            token: json["token"].as_u64(),
+            revision: json["revision"].as_u64(),
+            cluster_id: text(&json["cluster_id"]),
+            keys_on: list("keys_on").take(MAX_HOLDERS).filter_map(name).collect(),
+            alone: json["alone"].as_u64(),
+            unchanged: list("unchanged").filter_map(text).collect(),
+            tag: text(&json["tag"]),
+        })
+    }
+
+    /// Signs and encodes the record.
+    pub fn encode(&self, ring: &KeyRing, topic: &str) -> Vec<u8> {
+        let mut json = serde_json::json!({
+            "v": 1,
+            "leader": self.leader.as_ref().map(Name::as_str),
+            "term": self.term.map(|term| term.0),
+            "metric": self.metric,
+            "since": self.since,
+            "token": self.token,
+            "revision": self.revision,
+            "tag": self.to_sign().map(|it| ring.tag(&it.bytes(topic))),
+            "cluster_id": self.cluster_id,
+        });
+        if self.has_keys() {
+            json["keys_on"] = self.keys_on.iter().map(Name::as_str).collect();
+        }
+        if let Some(index) = self.alone {
+            json["alone"] = index.into();
+        }
+        if !self.unchanged.is_empty() {
+            json["unchanged"] = self.unchanged.clone().into();
+        }
+        json.to_string().into_bytes()
+    }
+
+    /// Returns the signed fields, if one of these cluster keys has signed them.
+    pub fn verify(&self, ring: &KeyRing, topic: &str) -> Option<Signed> {
+        let tag = self.tag.as_ref()?;
+        self.to_sign()
+            .filter(|it| ring.verify(&it.bytes(topic), tag))
+    }
+
+    /// Whether the record is about this cluster, if it says.
+    pub fn is_of(&self, cluster: ClusterId) -> Option<bool> {
+        Some(*self.cluster_id.as_ref()? == cluster.to_string())
+    }
+
+    /// Whether the cluster stores user keys.
+    pub fn has_keys(&self) -> bool {
+        !self.keys_on.is_empty()
+    }
+
+    fn to_sign(&self) -> Option<Signed> {
+        let (term, revision) = self.term.zip(self.revision)?;
+        Some(Signed { term, revision })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_empty_message_is_no_record() {
+        assert_eq!(LeaderRecord::parse(b""), None);
+        let huge = format!(r#"{{"leader":"a"{}}}"#, " ".repeat(MAX_SIZE));
+        for unreadable in ["{", "[]", r#"{"leader":1,"term":"x"}"#, &huge] {
+            assert_eq!(
+                LeaderRecord::parse(unreadable.as_bytes()),
+                Some(LeaderRecord::default())
+            );
+        }
+    }
+
+    #[test]
+    fn a_malformed_field_leaves_the_others_readable() {
+        let record = LeaderRecord::parse(br#"{"term":-1,"keys_on":["a",2]}"#).unwrap();
+        assert_eq!((record.term, record.keys_on.len()), (None, 1));
+    }
+}
