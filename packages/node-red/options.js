@@ -100,7 +100,9 @@ function optionsOf(RED, node, config) {
     ...ofFlow(RED, config),
     ...filled({ broker: list(config.broker), username, password, ca, certificate, key }),
     ...filled({ cluster: config.cluster, id: config.member, tiebreaker: config.tiebreaker, fence: config.fence }),
-    ...filled({ failover: failover(config), direct: config.direct }),
+    ...filled({ failover: failover(config), direct: config.direct, replicas: number(config, 'replicas') }),
+    ...(config.singleBroker === true && { singleBroker: true }),
+    ...(config.ephemeral === true && { ephemeral: true }),
     dataDir: dataDir(userDir, config, (line) => node.warn(line)),
     ...(voters.length > 0 ? { voters } : { auto: true }),
     // Flows from before this field existed lack it.

@@ -119,6 +119,9 @@ macro_rules! derive_options {
             /// Starts from the settings of [`RaftNode::elect`].
             elect: Option<bool>,
             refound: Option<bool>,
+            replicas: Option<usize>,
+            single_broker: Option<bool>,
+            ephemeral: Option<bool>,
             /// For programs of node-raft-over-mqtt 1.2.1: [`NodeBuilder::common_name`].
             common_name: Option<String>,
             requests: Option<SwitchOr<Vec<String>>>,
@@ -285,6 +288,15 @@ impl Options {
         }
         if self.refound == Some(true) {
             node = node.refound();
+        }
+        if let Some(count) = self.replicas {
+            node = node.replicas(count);
+        }
+        if self.single_broker == Some(true) {
+            node = node.single_broker();
+        }
+        if self.ephemeral == Some(true) {
+            node = node.ephemeral();
         }
         if self.witness == Some(true) {
             node = node.witness();

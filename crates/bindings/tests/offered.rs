@@ -102,6 +102,9 @@ leadership.rs stop_requested      signal
 leadership.rs lost                signal
 leadership.rs leadership          leadership
 elect.rs      elect               elect
+elect.rs      replicas            replicas
+elect.rs      single_broker       singleBroker
+elect.rs      ephemeral           ephemeral
 elect.rs      take_over           takeOver
 lead.rs       try_lead            tryLead
 lead.rs       set_unresponsive    stallTimeout

@@ -166,12 +166,12 @@ pub enum DisconnectReason {
     TakenOver,
     /// The broker repeatedly disconnects this client id soon after accepting it, without giving a reason.
     #[error(
-        "the broker hangs up again and again soon after it has accepted the connection, as it does when another client connects with this client id: give each process its own or, where the broker takes the user's name for it, a user of its own; some brokers also do so when their access list forbids a message, which `mqraft doctor` finds out"
+        "the broker hangs up again and again soon after it has accepted the connection, as it does when another client connects with this client id: give each process its own or, where the broker takes the user's name for it, a user of its own; some brokers also do so when their access list forbids a message, often those on PREFIX/CLUSTER/pair/+, which `mqraft doctor` finds out"
     )]
     Contested,
     /// The broker repeatedly disconnects soon after accepting, even with different client ids.
     #[error(
-        "the broker hangs up again and again soon after it has accepted the connection, as some do when their access list forbids a message: `mqraft doctor` finds out which; or the broker takes the user's name for the client id, and another client connects as this user: give each process a user of its own"
+        "the broker hangs up again and again soon after it has accepted the connection, as some do when their access list forbids a message, often those on PREFIX/CLUSTER/pair/+: `mqraft doctor` finds out which; or the broker takes the user's name for the client id, and another client connects as this user: give each process a user of its own"
     )]
     HangsUp,
     /// The broker's maximum packet size is too small.

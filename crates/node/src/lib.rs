@@ -146,6 +146,11 @@ struct LibraryPage;
 #[doc = include_str!("../../../docs/messaging.md")]
 struct MessagingPage;
 
+/// Compiles the program of the production guide.
+#[cfg(all(doctest, unix))]
+#[doc = include_str!("../../../docs/production.md")]
+struct ProductionPage;
+
 /// Runs the Rust example of the migration guide as a doctest.
 #[cfg(doctest)]
 #[doc = include_str!("../../../docs/legacy.md")]

@@ -17,6 +17,7 @@
 //!
 //! The `service` and `integrations` crates build on this one.
 
+mod backing;
 mod client;
 mod clock;
 pub mod consumer;
@@ -35,6 +36,7 @@ mod tests;
 mod trouble;
 mod utc;
 
+pub use backing::MAX_REPLICAS;
 pub use client::requests::Token;
 pub use client::{
     Client, ClientEffect, ClientEvent, ClientInput, ClientPlan, is_for_client, is_from_client,
@@ -94,8 +96,8 @@ pub use protocol::wire::{
 pub use replica::{
     Autopilot, Availability, Backlog, Bequest, Config, ConsumerProgress, Effect, Environment,
     Event, HandOver, Input, KEEP_SESSIONS, LeaderTask, LeaseReason, Limit, Part, RecordLease,
-    Replica, Sizes, StartError, Step, StopReason, TaskEnd, TooShort, TransferReason, VoterState,
-    Work, WorkEnd, WorkHistory, WorkRecord, WorkSummary, WriteId,
+    Replica, Sizes, StartError, Step, StopReason, Storage, TaskEnd, TooShort, TransferReason,
+    VoterState, Work, WorkEnd, WorkHistory, WorkRecord, WorkSummary, WriteId,
 };
 pub use service_records::ServiceRecords;
 pub use trouble::{Trouble, Undecided};

@@ -21,6 +21,7 @@ pub enum Mode {
     /// | fencing tokens | They continue above those of earlier clusters. | `status/hint.rs`, `status/board.rs`, `identity/founding.rs` |
     /// | votes | They follow the running nodes quickly. | `members/growth.rs`, `members/autopilot.rs` |
     /// | take-over | The program can order one with any number of voters, and the losers rejoin. | `survivors.rs`, `split_brain/rejoin.rs` |
+    /// | lost keys | They are not waited for if they have ended with their processes. | `ephemeral.rs` |
     /// | two clusters | One with keys keeps its precedence while it is offline. | `split_brain/handshake.rs` |
     /// | problems | Their remedies name the library's calls. | `status/troubles.rs` |
     Elect,
@@ -63,6 +64,7 @@ impl Config {
         Config {
             mode: Mode::Elect,
             plan: Plan::Auto,
+            scales_down: true,
             tiebreaker: Some(tiebreaker),
             hand_over: Some(hand_over),
             follows_clear_changes,

@@ -100,6 +100,29 @@ pub enum Trouble {
         /// That directory.
         path: String,
     },
+    /// Too few replicas answer to back a leader.
+    TooFewReplicas {
+        /// How many answer, this node included.
+        heard: usize,
+        /// The configured number.
+        replicas: u8,
+    },
+    /// More processes run than the program has promised.
+    TooManyReplicas {
+        /// How many run.
+        running: usize,
+        /// The configured number.
+        replicas: u8,
+    },
+    /// Two nodes disagree about the number of replicas.
+    ReplicasDiffer {
+        /// The other node.
+        other: Name,
+        /// Its number, if it has one.
+        theirs: Option<u8>,
+        /// This node's number.
+        ours: u8,
+    },
     /// Two voters that would count as one.
     SharedKey {
         /// A voter.
@@ -427,8 +450,32 @@ impl Trouble {
                     nodes.join(", ")
                 ),
                 format!(
-                    "start those nodes with their data directories. If these are lost, {TAKE_OVER} starts an empty cluster, which loses all keys"
+                    "start those nodes with their data directories. If these are lost, {TAKE_OVER} starts an empty cluster, which loses all keys. For containers without volumes, see `ephemeral` and `replicas` in docs/production.md"
                 ),
+            ),
+            Trouble::TooFewReplicas { heard, replicas } => Problem::new(
+                format!(
+                    "this node reaches {heard} of {replicas} replicas, counting itself, and a leader needs {}",
+                    crate::backing::majority(*replicas)
+                ),
+                "start the others, or check their connections and the links between the broker's nodes. Releases without the option `replicas` do not count",
+            ),
+            Trouble::TooManyReplicas { running, replicas } => Problem::new(
+                format!(
+                    "{running} processes run although `replicas` is {replicas}, so two could lead during a partition of the broker"
+                ),
+                "let a process end before its replacement starts, or raise `replicas` on all nodes",
+            ),
+            Trouble::ReplicasDiffer {
+                other,
+                theirs,
+                ours,
+            } => Problem::new(
+                format!(
+                    "`replicas` is {ours} on this node and {} on {other}, so two could lead during a partition of the broker",
+                    theirs.map_or("not set".to_owned(), |it| it.to_string())
+                ),
+                "give all nodes the same number",
             ),
             Trouble::KeysOnDisk { path } => Problem::new(
                 format!(

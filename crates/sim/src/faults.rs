@@ -158,6 +158,8 @@ pub(crate) enum Fault {
     Stall,
     /// A new node starts on a broker that has lost its retained messages, while all others are cut off.
     NewNodeAlone,
+    ReplaceReplica,
+    Rebalance,
 }
 
 impl Fault {
@@ -339,6 +341,14 @@ impl Fault {
         Fault::RebuildInPowerCut,
     ];
 
+    /// The further faults of replicas on a broker cluster.
+    pub(crate) const OF_REPLICAS: [Fault; 4] = [
+        Fault::BridgeCut,
+        Fault::BridgeCut,
+        Fault::ReplaceReplica,
+        Fault::Rebalance,
+    ];
+
     /// What users do in a world of sites. It is rare, since one key keeps a cluster from retiring.
     pub(crate) const USERS: [Fault; 3] = [
         Fault::UserWrites,
@@ -354,6 +364,7 @@ impl Fault {
             .chain(Fault::OF_TAKE_OVERS)
             .chain(Fault::OF_ELECTIONS)
             .chain(Fault::OF_NEWCOMERS)
+            .chain(Fault::OF_REPLICAS)
             .chain(Fault::USERS);
         all.find(|fault| fault.name() == name)
     }
@@ -444,6 +455,8 @@ impl Fault {
             Fault::BrokerFlaps => "flapping broker",
             Fault::BrokerLimit => "broker with another packet limit",
             Fault::BridgeCut => "bridge cut",
+            Fault::ReplaceReplica => "replaced replica",
+            Fault::Rebalance => "connection to another broker",
             Fault::Stall => "links stall",
             Fault::NewNodeAlone => "new node, all others cut off",
             Fault::LongAbsence => "machine off for long",
@@ -582,6 +595,14 @@ impl World {
             }
             Fault::Stall => self.stall_links(),
             Fault::NewNodeAlone => return self.start_new_node_alone(node),
+            Fault::ReplaceReplica => {
+                let broker = self.draw_broker();
+                self.replace_replica(node, broker);
+            }
+            Fault::Rebalance => {
+                let broker = self.draw_broker();
+                self.rebalance(node, broker);
+            }
             Fault::Rebuild => self.rebuild(node),
             Fault::RebuildInPowerCut => self.rebuild_in_power_cut(node),
             Fault::UserWrites => self.user_writes(node),

@@ -76,7 +76,7 @@ static ALLOCATOR: MiMalloc = MiMalloc;
 
 const USAGE: &str = "usage: sim --seed N [--trace] [--shrink] [--seconds S]
        sim --seeds A..B [--jobs J] [--shrink] [--fail-fast] [--minutes M]
-           [--seconds S] [--auto | --sites | --plant | --pair | --take-over | --elect | --newcomers | --bench]
+           [--seconds S] [--auto | --sites | --plant | --pair | --take-over | --elect | --newcomers | --replicas | --bench]
        sim --plan FILE [--trace]
        sim --services --seeds A..B [--trace]
        sim --topology --seeds A..B
@@ -98,6 +98,7 @@ const USAGE: &str = "usage: sim --seed N [--trace] [--shrink] [--seconds S]
   --take-over   a plant of two with --take-over-after: machines, paths and the broker are away for minutes
   --elect       nodes that only want a leader: any number of them fail, and so does their work
   --newcomers   such nodes with keys: machines get new names, disks and cluster keys, and the broker may forget
+  --replicas    such nodes with `replicas` on a broker cluster that splits, while they are replaced
   --services    one service on a model of the agreed keys: broken programs, unfit machines, orders, late news
   --topology    sites that vary, with firewalls and access lists: each loss that the verdict promises is tried
   --bench       no faults, five voters, ten writes a second: for the simulator's own speed";
@@ -260,6 +261,7 @@ fn parse(arguments: impl Iterator<Item = String>) -> Option<Arguments> {
             "--pair" => arguments.scale.scenario = Scenario::Pair,
             "--take-over" => arguments.scale.scenario = Scenario::TakeOver,
             "--elect" => arguments.scale.scenario = Scenario::Elect,
+            "--replicas" => arguments.scale.scenario = Scenario::Replicas,
             "--newcomers" => arguments.scale.scenario = Scenario::Newcomers,
             "--sites" => arguments.scale.scenario = Scenario::Sites,
             _ => return None,
@@ -382,6 +384,16 @@ mod tests {
             "a leader rides out an outage",
         ];
         assert_seeds_hold(Scenario::Elect, 120, 30, &events);
+    }
+
+    #[test]
+    fn replicas_on_a_broker_that_splits_never_have_two_leaders() {
+        assert_seeds_hold(
+            Scenario::Replicas,
+            120,
+            20,
+            &["a majority leads during a partition"],
+        );
     }
 
     #[test]

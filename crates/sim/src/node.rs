@@ -239,7 +239,10 @@ impl World {
                     .filter(|after| !after.is_zero()),
                 pair_notes: h.disk.pair_notes.clone(),
                 boot: h.boot,
-                bequest: self.sites.elections.on_start(host),
+                bequest: self
+                    .sites
+                    .elections
+                    .on_start(host, self.plan.profile.has_replicas),
                 services: replica::ServiceRecords {
                     count: crate::standby::count_services,
                     ..service::RECORDS
@@ -683,7 +686,8 @@ impl World {
             // Relinquish follows.
             Told::Transfer { .. } | Told::TransferFailed { .. } | Told::NoSuccessor => {}
             Told::Voter { .. } | Told::Members { .. } => {}
-            Told::LeaseLapsed { .. } | Told::ShorterFailover { .. } => {}
+            Told::LeaseLapsed { .. } | Told::ShorterFailover { .. } | Told::HoldersEnded { .. } => {
+            }
         }
     }
 

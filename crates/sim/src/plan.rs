@@ -65,6 +65,8 @@ pub(crate) struct Profile {
     pub(crate) take_over_after: Micros,
     /// The nodes have the settings of `RaftNode::elect`.
     pub(crate) elects: bool,
+    /// They have `replicas` too.
+    pub(crate) has_replicas: bool,
     /// Such nodes store keys too.
     pub(crate) stores_keys: bool,
     /// An index into `WallClocks::ALL`.
@@ -156,6 +158,8 @@ pub(crate) enum Scenario {
     Elect,
     /// Such nodes with keys, among machines with new names and new disks.
     Newcomers,
+    /// Such nodes with `replicas`, on a broker cluster that splits.
+    Replicas,
     /// What the simulator's own speed is measured on.
     Bench,
 }
@@ -190,6 +194,13 @@ impl Plan {
                 profile.of_plant(&mut rng).electing(&mut rng).with_keys(),
                 Weather::calm(),
             ),
+            Scenario::Replicas => (
+                profile
+                    .of_plant(&mut rng)
+                    .electing(&mut rng)
+                    .with_replicas(&mut rng),
+                Weather::calm(),
+            ),
             Scenario::Bench => (profile.bench(), Weather::bench()),
         };
         let (profile, weather) = with_pace(seed, scale.scenario, profile, weather);
@@ -202,6 +213,7 @@ impl Plan {
             Scenario::TakeOver => Strike::around_take_overs(&mut rng, profile.troubled),
             Scenario::Elect => Strike::among_electors(&mut rng, profile.troubled),
             Scenario::Newcomers => Strike::among_newcomers(&mut rng, profile.troubled),
+            Scenario::Replicas => Strike::among_replicas(&mut rng, profile.troubled),
             Scenario::Bench => Vec::new(),
         };
         if scale.scenario == Scenario::Auto {
@@ -597,6 +609,7 @@ impl Profile {
             tiebreaker: 0,
             take_over_after: 0,
             elects: false,
+            has_replicas: false,
             stores_keys: false,
             wall_clocks: 0,
             has_backlogs: false,
@@ -724,7 +737,7 @@ enum Field<'a> {
 }
 
 impl Plan {
-    fn fields(&mut self) -> [(&'static str, Field<'_>); 60] {
+    fn fields(&mut self) -> [(&'static str, Field<'_>); 61] {
         use Field::{Flag, Number, Share, Time};
         let Plan {
             seed,
@@ -744,6 +757,7 @@ impl Plan {
             ("tiebreaker", Number(&mut p.tiebreaker)),
             ("take_over_after", Time(&mut p.take_over_after)),
             ("elects", Flag(&mut p.elects)),
+            ("has_replicas", Flag(&mut p.has_replicas)),
             ("stores_keys", Flag(&mut p.stores_keys)),
             ("wall_clocks", Number(&mut p.wall_clocks)),
             ("has_backlogs", Flag(&mut p.has_backlogs)),
@@ -832,8 +846,10 @@ impl Plan {
                         | "tiebreaker"
                         | "take_over_after"
                         | "elects"
+                        | "has_replicas"
                         | "stores_keys"
                 ) || (*name == "voters" && self.profile.tiebreaker > 0)
+                    || (*name == "brokers" && self.profile.has_replicas)
                     || (*name == "tenure" && self.profile.elects)
                     || field.to_string() == before
             };

@@ -129,13 +129,16 @@ class ClassicNode extends RaftNode {
   }
 
   _settings() {
-    const { electionTimeout, heartbeatInterval, presenceInterval } = this.#given;
+    const { electionTimeout, heartbeatInterval, presenceInterval, replicas, singleBroker, ephemeral } = this.#given;
     const { commonName } = this.#client.certificateManager;
     const options = {
       ...this.#client.options,
       id: nodeName(this.#id),
       commonName,
       elect: true,
+      replicas,
+      singleBroker,
+      ephemeral,
       dataDir: this.#chooseDataDir(),
       // The broker lets in clients with a certificate, and every client that it lets in may take part, as ever. Without
       // TLS a key that is the same wherever the common name is keeps no secret, but nodes take it.
@@ -238,8 +241,13 @@ class ClassicNode extends RaftNode {
 
   _set(name, value) {
     if (typeof value !== 'number' || !(value > 0)) throw wrong(`${name} must be a positive number of milliseconds`);
-    this.#given[name] = value;
     tell(() => this.log(`${name} is ${value} ms from now on`));
+    this.#change(name, value);
+  }
+
+  /** A running node restarts with the new value. */
+  #change(name, value) {
+    this.#given[name] = value;
     if (!this.#isStarted || this.#isToRestart) return;
     this.#isToRestart = true;
     this.#restart();
@@ -269,6 +277,31 @@ class ClassicNode extends RaftNode {
 
   get presenceManager() {
     return this.#presenceManager;
+  }
+
+  get replicas() {
+    return this._get('replicas');
+  }
+
+  set replicas(count) {
+    if (!Number.isInteger(count) || count < 1 || count > 9) throw wrong('replicas must be a whole number from 1 to 9');
+    this.#change('replicas', count);
+  }
+
+  get singleBroker() {
+    return this._get('singleBroker');
+  }
+
+  set singleBroker(value) {
+    this.#change('singleBroker', Boolean(value));
+  }
+
+  get ephemeral() {
+    return this._get('ephemeral');
+  }
+
+  set ephemeral(value) {
+    this.#change('ephemeral', Boolean(value));
   }
 
   get electionTimeout() {

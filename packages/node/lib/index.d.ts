@@ -89,6 +89,15 @@ export interface NodeOptions extends ClusterOptions {
   fence?: string;
   /** Where the tiebreaker cannot decide, a node goes on after so many milliseconds on the broker without a sign of its peer. */
   takeOverAfter?: number;
+  /**
+   * Makes `elect` safe on any broker: the most processes that ever run at once, from 1 to 9. A leader needs more than
+   * half that many, and a process must end before its replacement starts.
+   */
+  replicas?: number;
+  /** Declares that the broker is a single process, so that `elect` does not warn that it trusts it. */
+  singleBroker?: boolean;
+  /** Declares to `elect` that the data directories of all nodes end with their processes, as in a container. */
+  ephemeral?: boolean;
   /** How long a voter waits for a silent leader; the same on all. */
   electionTimeout?: number;
   /** Of an idle leader; two fifths of the election timeout by default. */
@@ -663,6 +672,10 @@ export interface ClassicNode extends RaftNode {
   readonly leaderMetric: number | null;
   electionTimeout: number;
   heartbeatInterval: number;
+  /** These three are the options of `elect` with the same names. Set them before `start()`. */
+  replicas: number | undefined;
+  singleBroker: boolean | undefined;
+  ephemeral: boolean | undefined;
   logFunction: ((message: string) => void) | undefined;
   log(message: string): void;
   readonly presenceManager: {

@@ -4,21 +4,6 @@ use mqtt::Incoming;
 
 use crate::doctor::AsTiebreaker;
 
-/// Hosted services that run as clusters, by a part of their host names.
-const CLUSTERED: [(&str, &str); 11] = [
-    ("-ats.iot.", "AWS IoT Core"),
-    (".ts.eventgrid.azure.net", "Azure Event Grid"),
-    (".azure-devices.net", "Azure IoT Hub"),
-    (".hivemq.cloud", "HiveMQ Cloud"),
-    ("broker.hivemq.com", "HiveMQ"),
-    (".emqxsl.com", "EMQX Serverless"),
-    (".emqxsl.cn", "EMQX Serverless"),
-    (".emqxcloud.com", "EMQX Cloud"),
-    (".emqx.cloud", "EMQX Cloud"),
-    ("broker.emqx.io", "EMQX"),
-    ("mqtt.flespi.io", "flespi"),
-];
-
 /// Where Mosquitto retains its version and the state of each bridge, and EMQX the names of its nodes.
 pub(super) const VERSION: &str = "$SYS/broker/version";
 const BRIDGES: &str = "$SYS/broker/connection/+/state";
@@ -26,12 +11,6 @@ pub(crate) const EMQX_NODES: &str = "$SYS/brokers";
 
 /// The topics for [`identify`]. Mosquitto withholds them silently unless its access list allows them.
 pub(crate) const SYSTEM_TOPICS: [&str; 3] = [VERSION, BRIDGES, EMQX_NODES];
-
-pub(crate) fn clustered_service(url: &str) -> Option<&'static str> {
-    let url = url.to_ascii_lowercase();
-    let known = CLUSTERED.iter().find(|(host, _)| url.contains(host));
-    known.map(|(_, service)| *service)
-}
 
 /// Returns the kind of broker, and then its bridges if it has any.
 pub(crate) fn identify(kept: &[Incoming]) -> Vec<AsTiebreaker> {

@@ -1,4 +1,4 @@
-//! The background checks of a node of `elect`: it warns of an unfit broker, and removes the topics of abandoned names.
+//! The background checks of a node of `elect`: it warns that it trusts the broker, and removes the topics of abandoned names.
 //!
 //! Each uses a connection of its own and gives up silently, because a broker may answer a forbidden topic by hanging up.
 
@@ -9,7 +9,7 @@ use mqtt::{Event, Events, Incoming, Publisher, Qos, SessionSetup};
 use replica::{Name, Topics};
 use tokio::time::timeout;
 
-use super::identity::{SYSTEM_TOPICS, clustered_service, identify};
+use super::identity::{SYSTEM_TOPICS, identify};
 use crate::doctor::AsTiebreaker;
 use crate::handle::shared::Shared;
 use crate::messaging::Endpoint;
@@ -26,16 +26,20 @@ const MAX_MESSAGES: usize = 1_024;
 const KEPT_STATUSES: usize = 8;
 const MAX_REMOVED: usize = 16;
 
-/// Warns if the broker is clustered or bridged. It looks again after each outage, since a new bridge needs a restart.
-pub(crate) async fn warn_of_unfit_broker(endpoint: &Endpoint, shared: &Shared) -> Option<()> {
+/// Warns once, unless the broker is a single process. It looks again after each outage, since a new bridge needs a restart.
+pub(crate) async fn warn_of_trusted_broker(endpoint: &Endpoint, shared: &Shared) -> Option<()> {
     let mut status = shared.status.subscribe();
-    let flaw = loop {
+    let mut was_single = false;
+    let doubt = loop {
         status.wait_for(|it| it.connected).await.ok()?;
-        if let Some(service) = clustered_service(&endpoint.mqtt.url()) {
-            break format!("is a cluster ({service})");
-        }
-        if let Some(flaw) = read_flaw(endpoint).await {
-            break flaw;
+        match inspect(endpoint).await {
+            Some(AsTiebreaker::Clustered(what)) => break format!("it is a cluster ({what})"),
+            Some(AsTiebreaker::Bridged(_)) => break "it has a bridge".to_owned(),
+            Some(AsTiebreaker::OneProcess(_)) => was_single = true,
+            _ if was_single => {}
+            // An outage has interrupted the check.
+            _ if !status.borrow().connected && endpoint.has_spare_connections() => {}
+            _ => break "could not check that".to_owned(),
         }
         // A broker may allow one connection for each login without saying so. The check itself then ends the node's.
         if !endpoint.has_spare_connections() {
@@ -44,22 +48,17 @@ pub(crate) async fn warn_of_unfit_broker(endpoint: &Endpoint, shared: &Shared) -
         status.wait_for(|it| !it.connected).await.ok()?;
     };
     endpoint.log.warn(&format!(
-        "the broker {flaw}. `elect` trusts it to be one process: nodes on different ends can both lead once the link between those fails. Connect all nodes to the same broker process, or see \"A cluster that does not trust its broker\" in docs/library.md"
+"`elect` trusts the broker to be a single process, but {doubt}. On a broker cluster or across a bridge, two nodes can lead during a partition. Set `replicas` to be safe on any broker, or `single_broker` (`singleBroker` in JavaScript) if all nodes use one broker process. See docs/production.md"
     ));
     None
 }
 
-async fn read_flaw(endpoint: &Endpoint) -> Option<String> {
+/// Returns the broker's bridges, or else its kind.
+async fn inspect(endpoint: &Endpoint) -> Option<AsTiebreaker> {
     let (publisher, mut events) = connect(endpoint, &SYSTEM_TOPICS).await?;
     let messages = collect(&mut events, SYSTEM_PAUSE).await;
     publisher.disconnect().await;
-    identify(&messages)
-        .into_iter()
-        .find_map(|finding| match finding {
-            AsTiebreaker::Clustered(what) => Some(format!("is a cluster ({what})")),
-            AsTiebreaker::Bridged(_) => Some("has a bridge".to_owned()),
-            _ => None,
-        })
+    identify(&messages).pop()
 }
 
 /// Removes the retained topics of some offline nodes. Only a node with a new data directory calls this, so a site with

@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::retained::FIRST_PAUSE;
 use super::{AsTiebreaker, Examination, Finding, News, Step, TestSession};
-use crate::brokers::identity::{EMQX_NODES, SYSTEM_TOPICS, clustered_service, identify};
+use crate::brokers::identity::{EMQX_NODES, SYSTEM_TOPICS, identify};
 
 /// How long the doctor waits for the list of nodes after its subscription is granted.
 const NODES_PATIENCE: Duration = Duration::from_millis(500);
@@ -20,6 +20,27 @@ const NODES_PATIENCE: Duration = Duration::from_millis(500);
 const ROUNDS: u8 = 3;
 
 const WHAT: &str = "the tiebreaker's flags";
+
+/// Hosted services that run as clusters, by a part of their host names.
+const CLUSTERED: [(&str, &str); 11] = [
+    ("-ats.iot.", "AWS IoT Core"),
+    (".ts.eventgrid.azure.net", "Azure Event Grid"),
+    (".azure-devices.net", "Azure IoT Hub"),
+    (".hivemq.cloud", "HiveMQ Cloud"),
+    ("broker.hivemq.com", "HiveMQ"),
+    (".emqxsl.com", "EMQX Serverless"),
+    (".emqxsl.cn", "EMQX Serverless"),
+    (".emqxcloud.com", "EMQX Cloud"),
+    (".emqx.cloud", "EMQX Cloud"),
+    ("broker.emqx.io", "EMQX"),
+    ("mqtt.flespi.io", "flespi"),
+];
+
+fn clustered_service(url: &str) -> Option<&'static str> {
+    let url = url.to_ascii_lowercase();
+    let known = CLUSTERED.iter().find(|(host, _)| url.contains(host));
+    known.map(|(_, service)| *service)
+}
 
 impl Examination {
     pub(super) async fn check_tiebreaker(&mut self) -> Step<()> {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use replica::Preset;
+use replica::{MAX_REPLICAS, Preset, Storage};
 
 use crate::brokers::connection::Mqtt;
 use crate::error::{Error, Result};
@@ -40,7 +40,10 @@ impl RaftNode {
     /// # What this mode trusts
     ///
     /// The broker must be a single process, neither clustered nor bridged, because it decides which nodes continue when
-    /// others are gone. Once the program stores keys, nodes that are [shut down](RaftNode::shutdown) pass their votes on,
+    /// others are gone. On any other broker, set [`replicas`](NodeBuilder::replicas). The node warns once unless it can
+    /// see that the broker is a single process, or you [say so](NodeBuilder::single_broker).
+    ///
+    /// Once the program stores keys, nodes that are [shut down](RaftNode::shutdown) pass their votes on,
     /// but crashes need a majority of the voters, or one of two that saw the other fail. A new node waits for those keys
     /// if the broker, a peer or this machine's default directories show them. [`take_over`](RaftNode::take_over) ends
     /// either wait.
@@ -50,7 +53,7 @@ impl RaftNode {
     ///
     /// # Defaults
     ///
-    /// Any later call on the builder overrides these.
+    /// Later calls on the builder override these, but `voters` and `fence` are refused.
     ///
     /// - The node uses [`refound`](NodeBuilder::refound), and the broker as [`tiebreaker`](NodeBuilder::tiebreaker).
     /// - The lead follows a metric that is better by a fifth or more within a second, unless the metric has swung that
@@ -112,6 +115,74 @@ impl RaftNode {
                 Err(Error::TimedOut(_)) => return Err(Error::TimedOut(limit)),
                 result => return result.map(drop),
             }
+        }
+    }
+}
+
+/// # Options of `elect`
+impl NodeBuilder {
+    /// Makes [`RaftNode::elect`] safe on any broker, also a clustered or bridged one.
+    ///
+    /// `count` is the most processes that ever run at once, from 1 to 9, and must be the same on all nodes. A node leads
+    /// only while more than half that many back it, so one of three does not lead. A new process backs no leader for its
+    /// first 5 s. Nodes need neither disks nor stable names, and use no tiebreaker.
+    ///
+    /// **A process must have ended before its replacement starts.** A frozen or terminating one still counts. Nodes warn
+    /// if they see more processes or another number, but cannot see across a partition.
+    pub fn replicas(mut self, count: usize) -> NodeBuilder {
+        self.replicas = Some(count);
+        self
+    }
+
+    /// Declares that the broker is a single process, so that [`RaftNode::elect`] does not warn that it trusts it.
+    pub fn single_broker(mut self) -> NodeBuilder {
+        self.has_single_broker = true;
+        self
+    }
+
+    /// Declares that the data directories of all nodes end with their processes, as on a container's own disk.
+    ///
+    /// Nodes of [`RaftNode::elect`] then stop waiting for keys once all nodes that stored them are known to have ended:
+    /// they were [shut down](RaftNode::shutdown), others have their names, or all [replicas](Self::replicas) are online.
+    /// Without `replicas`, they wait a minute for nodes that were killed.
+    /// The newest copy that is left continues, or else an empty cluster.
+    ///
+    /// Nodes recognise directories in memory by themselves, but only if the broker delivers their retained statuses.
+    pub fn ephemeral(mut self) -> NodeBuilder {
+        self.storage = Some(Storage::Ephemeral);
+        self
+    }
+
+    /// Checks these options, and returns the number of replicas.
+    pub(crate) fn checked_replicas(&self) -> Result<Option<u8>> {
+        let refused = |why: String| Err(Error::Voters(why));
+        let options = [
+            ("replicas", self.replicas.is_some()),
+            ("ephemeral", self.storage == Some(Storage::Ephemeral)),
+        ];
+        if let Some((option, _)) = options
+            .iter()
+            .find(|(_, is_set)| *is_set && !self.mode.is_elect())
+        {
+            return refused(format!(
+                "`{option}` is an option of `elect`: create the node with that, or leave the option out"
+            ));
+        }
+        let Some(count) = self.replicas else {
+            return Ok(None);
+        };
+        if self.fence.is_some() || self.take_over_after.is_some() {
+            return refused("with `replicas`, a minority never continues: leave --fence and --take-over-after out".to_owned());
+        }
+        if self.frame_version < 3 {
+            let why = "`replicas` needs frame version 3: finish the upgrade, and leave --frame-version out";
+            return Err(Error::FrameVersion(why.to_owned()));
+        }
+        match u8::try_from(count) {
+            Ok(count @ 1..=MAX_REPLICAS) => Ok(Some(count)),
+            _ => refused(format!(
+                "`replicas` is the most processes that run at once, from 1 to {MAX_REPLICAS}, not {count}"
+            )),
         }
     }
 }

@@ -52,6 +52,7 @@ pub(crate) struct Configured {
     pub(crate) messaging: Messaging,
     /// `PREFIX/CLUSTER`
     pub(crate) topic_root: String,
+    pub(crate) has_replicas: bool,
     pub(crate) metric: Mutex<Metric>,
     pub(crate) election_timeout: Duration,
     pub(crate) heartbeat_interval: Duration,
@@ -110,6 +111,11 @@ impl RaftNode {
 
     pub(crate) fn logger(&self) -> &Log {
         &self.configured.log
+    }
+
+    /// Whether the node was configured for a broker that can split.
+    pub(crate) fn has_replicas(&self) -> bool {
+        self.configured.has_replicas
     }
 
     /// Returns this node's name.

@@ -482,6 +482,16 @@ impl ClusterLog {
                 let message = timing::shorter_failover(node);
                 self.say("timing", now, Level::WARN, &message, Fields::default());
             }
+            Event::HoldersEnded { keeps_keys } => {
+                let outcome = match keeps_keys {
+                    true => "the newest copy that is left continues, and may lack the last writes",
+                    false => "the keys are lost, and an empty cluster starts",
+                };
+                let message = format!(
+                    "the missing nodes stored the keys in ephemeral directories, and have ended: {outcome}"
+                );
+                self.say("problem", now, Level::WARN, &message, Fields::default());
+            }
             Event::TooShort(short) => {
                 self.say(
                     "timing",

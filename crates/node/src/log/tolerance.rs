@@ -8,7 +8,9 @@ use super::{ClusterLog, Fields};
 impl ClusterLog {
     /// Says after a change of members that no loss is survived, and what helps.
     pub(super) fn tolerance(&mut self, voters: &[String], learners: usize, now: Time) {
-        if let Some(message) = advice(voters, learners).filter(|_| !self.has_tiebreaker) {
+        if let Some(message) =
+            advice(voters, learners).filter(|_| !self.has_tiebreaker && !self.refounds)
+        {
             let flags = &self.connection;
             let message = match self.gives_votes {
                 true => format!(

@@ -192,7 +192,7 @@ impl Consumer {
         let name = checked("consumer", name)?.to_string();
         if node.messaging().endpoint().broker_count() != 1 {
             return Err(invalid(
-                "a consumer needs exactly one broker, since its session and its messages exist only there",
+                "a consumer needs exactly one broker, since its session and its messages exist only there. Reach a broker cluster through one address, such as its load balancer",
             ));
         }
         Ok(Consumer {

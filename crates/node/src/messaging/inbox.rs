@@ -21,6 +21,7 @@ use tokio::time::{sleep, timeout};
 use super::consumer::Consumer;
 use super::dead_letter::StoredAttempts;
 use super::exact::{Exact, STAMP, settled};
+use super::idle_check::{IdleAction, IdleCheck};
 use super::loss_watch::LossWatch;
 use super::message::call_error;
 use super::recorded_filters::RecordedFilters;
@@ -31,6 +32,7 @@ use super::{
     BUFFER_BYTES, ConsumeOptions, LastWill, Message, MessagingError, Output, PublishOptions,
 };
 use crate::boxed::Boxed;
+use crate::clock;
 use crate::error::{Error, Result};
 use crate::handle::leadership::{FINISH_TIMEOUT, Leadership};
 
@@ -79,6 +81,7 @@ struct Connection {
     awaits_ack: bool,
     /// No further message follows on this connection.
     has_overflowed: bool,
+    idle: IdleCheck,
 }
 
 impl<'a> Inbox<'a> {
@@ -175,10 +178,12 @@ impl<'a> Inbox<'a> {
             let Some(event) = event else {
                 self.losses.on_pause(out.publisher());
                 self.losses.report(|| out.kv(), false).await;
+                self.check_idle(&out);
                 continue;
             };
             match event {
                 Event::Message(message) if out.is_active() => {
+                    connection.idle = IdleCheck::default();
                     self.on_message(message, &out).await?
                 }
                 Event::Oversized {
@@ -209,6 +214,27 @@ impl<'a> Inbox<'a> {
                 }
                 event => self.on_event(event)?,
             }
+        }
+    }
+
+    fn check_idle(&mut self, out: &Output) {
+        let node = &self.consumer.node;
+        // The broker's tests use the marker's topic.
+        let checks = node.has_replicas() && !self.consumer.traits().is_testing();
+        let connection = self.connection.as_mut().filter(|_| checks);
+        match connection.and_then(|it| {
+            it.idle
+                .on_pause(node.shared().commit_time.get(), clock::now())
+        }) {
+            Some(IdleAction::SendMarker) => self.losses.request_marker(out.publisher()),
+            Some(IdleAction::Reconnect) => {
+                self.consumer.warn_rarely("idle", || {
+                    "the broker does not deliver a test message to the session; reconnecting"
+                        .to_owned()
+                });
+                self.connection = None;
+            }
+            None => {}
         }
     }
 
@@ -286,6 +312,7 @@ impl<'a> Inbox<'a> {
                 granted: 0,
                 awaits_ack: false,
                 has_overflowed: false,
+                idle: IdleCheck::default(),
             })
         })
     }

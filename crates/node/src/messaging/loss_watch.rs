@@ -154,7 +154,7 @@ impl<'a> LossWatch<'a> {
 
     /// No message has come for a while. Sends a marker if a burst has ended.
     pub(super) fn on_pause(&mut self, publisher: &Publisher) {
-        let (traits, topic) = (self.consumer.traits(), &self.consumer.own_topic);
+        let traits = self.consumer.traits();
         // The tests use the same topic.
         if traits.is_testing()
             || traits.skips_ids.get() != Some(&true)
@@ -162,6 +162,12 @@ impl<'a> LossWatch<'a> {
         {
             return;
         }
+        self.request_marker(publisher);
+    }
+
+    /// Sends a marker, after subscribing to its topic if that is needed.
+    pub(super) fn request_marker(&self, publisher: &Publisher) {
+        let topic = &self.consumer.own_topic;
         match self.consumer.matches(topic) {
             true => self.send_marker(publisher),
             false => drop(publisher.subscribe([(topic.clone(), Qos::AtLeastOnce)])),

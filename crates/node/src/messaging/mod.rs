@@ -35,6 +35,7 @@ mod endpoint;
 mod exact;
 mod filter;
 mod handling;
+mod idle_check;
 mod inbox;
 mod loss_watch;
 mod message;

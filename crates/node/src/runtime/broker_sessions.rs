@@ -155,7 +155,10 @@ impl BrokerSessions {
                 self.flags.on_message(&message.topic);
                 let is_new = !node.replica.is_formed()
                     && self.shared.clusters_left.load(Ordering::Relaxed) == 0;
-                if is_new && leader_topic::lists_keys_on(&message, &self.log.node) {
+                if is_new
+                    && node.replica.storage() != replica::Storage::Ephemeral
+                    && leader_topic::lists_keys_on(&message, &self.log.node)
+                {
                     self.warn_once(leader_topic::KEYS_ARE_GONE.to_owned());
                 }
                 let mqtt::Incoming {

@@ -22,6 +22,10 @@ mod timing;
 pub(crate) mod volatile_dir;
 #[cfg(not(target_os = "linux"))]
 pub(crate) mod volatile_dir {
+    pub(crate) fn is_memory(_: &std::path::Path) -> bool {
+        false
+    }
+
     pub(crate) fn warning(_: &std::path::Path) -> Option<String> {
         None
     }

@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex};
 use integrations::{Copies, HomeAssistant, Legacy};
 use raft::NodeKey;
 use replica::{
-    Bequest, Config, KeyRing, Metric, Name, Plan, Replica, Session, SessionPlan, Tags, Tiebreaker,
-    Topics,
+    Bequest, Config, KeyRing, Metric, Name, Plan, Replica, Session, SessionPlan, Storage, Tags,
+    Tiebreaker, Topics,
 };
 use store::{RealDisk, Store, StoreOptions};
 use tokio::sync::{mpsc, watch};
@@ -17,7 +17,7 @@ use tokio::task::JoinSet;
 use crate::boxed::Boxed;
 use crate::brokers::client_id::ClientId;
 use crate::brokers::connection::Mqtt;
-use crate::brokers::inspection::{remove_abandoned_topics, warn_of_unfit_broker};
+use crate::brokers::inspection::{remove_abandoned_topics, warn_of_trusted_broker};
 use crate::brokers::links::Links;
 use crate::brokers::setup::{self, checked, node_subscriptions, random};
 use crate::clock;
@@ -308,8 +308,14 @@ impl NodeBuilder {
                 "a write that a power cut had left unfinished was cut off: {cut:?}"
             ));
         }
+        let storage = self.storage.unwrap_or_else(|| {
+            match self.mode.is_elect() && volatile_dir::is_memory(&checked.data_dir) {
+                true => Storage::Memory,
+                false => Storage::Disk,
+            }
+        });
         let may_vote = checked.plan != Plan::Voters(Vec::new());
-        let mut volatile = may_vote
+        let mut volatile = (may_vote && storage != Storage::Ephemeral)
             .then(|| volatile_dir::warning(&checked.data_dir))
             .flatten()
             .as_deref()
@@ -336,6 +342,9 @@ impl NodeBuilder {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             plan: checked.plan.clone(),
             mode: self.mode,
+            replicas: self.checked_replicas()?,
+            storage,
+            scales_down: self.has_leader_work,
             hand_over: self.hand_over,
             follows_clear_changes: self.follows_clear_changes,
             autopilot: self.autopilot,
@@ -350,6 +359,7 @@ impl NodeBuilder {
             has_local_clients: checked.direct.as_ref().is_some_and(|it| it.is_local_only),
             bequest: match bequest {
                 Some(bequest) => bequest,
+                None if storage.is_ephemeral() => Bequest::default(),
                 None => Bequest::of_machine(self.keys_on_machine(checked).await),
             },
             services: service::RECORDS,
@@ -424,6 +434,7 @@ impl NodeBuilder {
         ));
         let configured = Configured {
             messaging: messaging.clone(),
+            has_replicas: self.replicas.is_some(),
             topic_root: begun.checked.topics.root().to_owned(),
             log: log.clone(),
             metric: Mutex::new(begun.checked.metric),
@@ -461,10 +472,16 @@ impl NodeBuilder {
         if self.mode.is_elect() {
             let (messaging, shared) = (messaging.clone(), Arc::clone(shared));
             let topics = (!begun.opened.replica.is_formed()).then(|| begun.checked.topics.clone());
+            let checks_broker = self.replicas.is_none() && !self.has_single_broker;
             tasks.spawn(async move {
                 let endpoint = messaging.endpoint();
                 let tidying = async { remove_abandoned_topics(endpoint, &shared, &topics?).await };
-                tokio::join!(warn_of_unfit_broker(endpoint, &shared), tidying);
+                let checking = async {
+                    if checks_broker {
+                        warn_of_trusted_broker(endpoint, &shared).await;
+                    }
+                };
+                tokio::join!(checking, tidying);
             });
         }
         tasks
@@ -666,6 +683,9 @@ impl NodeBuilder {
 
     fn checked_tiebreaker(&self) -> Result<Option<Tiebreaker>> {
         let refused = |why: String| Err(Error::Voters(why));
+        if self.checked_replicas()?.is_some() {
+            return Ok(None);
+        }
         let brokers = self.broker_urls().len();
         let named = self.tiebreaker.as_deref().filter(|name| *name != "none");
         let tiebreaker = match (named, self.fence.as_deref()) {
@@ -697,7 +717,7 @@ impl NodeBuilder {
             }
             (Some(_), None) if brokers > 1 && self.mode.is_elect() => {
                 return refused(format!(
-                    "`elect` trusts one broker, and {brokers} are given: each could let another node lead. Use one broker, or a node with --auto in place of `elect`"
+                    "`elect` trusts one broker, and {brokers} are given: each could let another node lead. Use one broker, or set `replicas`"
                 ));
             }
             (Some(_), None) if brokers > 1 => {

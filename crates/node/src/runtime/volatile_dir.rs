@@ -20,6 +20,11 @@ pub(crate) fn warning(dir: &Path) -> Option<String> {
     ))
 }
 
+/// Whether the directory is in memory.
+pub(crate) fn is_memory(dir: &Path) -> bool {
+    is_in_memory(dir, MAX_LAYERS)
+}
+
 /// Types of file systems, as `statfs` tells them.
 const TMPFS: u32 = 0x0102_1994;
 const RAMFS: u32 = 0x8584_58f6;

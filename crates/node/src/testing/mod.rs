@@ -307,6 +307,9 @@ impl TestCluster {
             // It still follows the link, so that it grows on an overloaded machine.
             node.election_timeout = ELECTION_TIMEOUT;
         }
+        // The temporary directory stands for a disk, even if it is in memory.
+        node.storage.get_or_insert(replica::Storage::Disk);
+        node.has_single_broker = true;
         node.mqtt = reconnecting_quickly(node.mqtt);
         node
     }

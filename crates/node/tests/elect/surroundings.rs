@@ -32,6 +32,37 @@ async fn a_bridge_is_reported() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_broker_that_cannot_be_checked_is_reported_unless_the_program_has_chosen() {
+    let (broker, dir) = (Broker::start(), temp_dir());
+    let path = SlowPath::hanging_up_at(broker.port(), |packet| contains(packet, "$SYS"), &[]);
+    let node = |name: &str| electing(&path.url(), name, &dir).cluster(name);
+    let plain = node("plain").start().await.unwrap();
+    let safe = node("safe").replicas(1).start().await.unwrap();
+    let single = node("single").single_broker().start().await.unwrap();
+    until(SOON, "a warning and leaders", || {
+        has_warned(&plain, "Set `replicas`") && safe.is_leader() && single.is_leader()
+    })
+    .await;
+    assert!(!has_warned(&safe, "trusts") && !has_warned(&single, "trusts"));
+}
+
+#[test]
+fn an_unusable_number_of_replicas_is_refused() {
+    let (url, dir) = ("mqtt://127.0.0.1:1", temp_dir());
+    let elect = || electing(url, "a", &dir);
+    let auto = RaftNode::initialize(raft_over_mqtt::Mqtt::new(url).unwrap(), "a").auto();
+    for (node, words) in [
+        (elect().replicas(0), "from 1 to 9"),
+        (elect().replicas(259), "from 1 to 9"),
+        (elect().replicas(3).fence("off"), "minority"),
+        (auto.replicas(3), "option of `elect`"),
+    ] {
+        let error = node.verify().unwrap_err().to_string();
+        assert!(error.contains(words), "{error}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_broker_that_hangs_up_at_system_topics_keeps_the_node() {
     let (broker, dir) = (Broker::start(), temp_dir());
     let path = SlowPath::hanging_up_at(broker.port(), |packet| contains(packet, "$SYS"), &[]);

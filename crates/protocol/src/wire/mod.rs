@@ -7,6 +7,7 @@
 //! nodes, only ever add fields and variants. `version.rs` gives the oldest frame version that
 //! supports each message.
 
+mod backing;
 mod cbor;
 pub mod command;
 mod formation;
@@ -28,6 +29,7 @@ use raft::NodeKey;
 
 use crate::name::Name;
 
+pub use backing::{BackingPoll, BackingReply};
 pub use cbor::Value;
 pub use cbor::{append_to, from_slice, several, to_vec};
 pub use formation::{Ancestry, Committed, Hello, PairReport, Report, Standing};
@@ -134,6 +136,15 @@ pub enum Body {
     /// "Go on without your peer", from an operator; spoken in the lobby.
     #[n(51)]
     TakeOver(#[n(0)] TakeOver),
+    /// Counts the replicas, and asks them to back a leader.
+    #[n(60)]
+    BackingPoll(#[n(0)] BackingPoll),
+    /// The answer.
+    #[n(61)]
+    BackingReply(#[n(0)] BackingReply),
+    /// The sender no longer relies on the answers to the polls that it sent until this time.
+    #[n(62)]
+    BackingRelease(#[n(0)] raft::Time),
 }
 
 /// Challenges the receiver and answers its challenge, either or both.

@@ -38,7 +38,11 @@ impl Body {
             | Body::RollAnswer(_)
             | Body::Part(_)
             | Body::Several(_) => 2,
-            Body::Pairing(_) | Body::TakeOver(_) => 3,
+            Body::Pairing(_)
+            | Body::TakeOver(_)
+            | Body::BackingPoll(_)
+            | Body::BackingReply(_)
+            | Body::BackingRelease(_) => 3,
         }
     }
 }

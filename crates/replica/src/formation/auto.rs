@@ -259,6 +259,9 @@ impl Lobby {
             return self.trouble(trouble);
         }
         self.last_trouble = None;
+        if self.lacks_replicas {
+            return None;
+        }
         if self.witness || !self.may_found() || self.is_formed_nearby(now) || self.is_for_another()
         {
             return None;

@@ -74,6 +74,14 @@ impl Evidence {
         self.peers_with_keys.iter()
     }
 
+    /// All nodes that are said to store keys.
+    pub(crate) fn holders(&self) -> impl Iterator<Item = &Name> {
+        self.hint
+            .iter()
+            .flat_map(|(_, hint)| &hint.keys_on)
+            .chain(&self.peers_with_keys)
+    }
+
     pub(super) fn has_hint(&self) -> bool {
         self.hint.is_some()
     }

@@ -79,6 +79,8 @@ pub(crate) struct Lobby {
     listens_since: Option<Time>,
     last_trouble: Option<Trouble>,
     pub(crate) evidence: evidence::Evidence,
+    /// Too few replicas answer to back the leader of a new cluster.
+    pub(crate) lacks_replicas: bool,
     /// How long a message to another node and its answer take.
     link_time: Duration,
     /// A process was heard that is not admitted yet, so what it says is unknown.
@@ -173,6 +175,7 @@ impl Lobby {
             listens_since: None,
             last_trouble: None,
             evidence: evidence::Evidence::default(),
+            lacks_replicas: false,
             link_time: Duration::ZERO,
             is_admitting: false,
         }

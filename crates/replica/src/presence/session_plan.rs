@@ -19,6 +19,7 @@ pub struct SessionPlan {
     incarnation: Incarnation,
     topics: Topics,
     ring: KeyRing,
+    is_ephemeral: bool,
 }
 
 impl SessionPlan {
@@ -37,6 +38,14 @@ impl SessionPlan {
             incarnation: *incarnation,
             topics: topics.clone(),
             ring: ring.clone(),
+            is_ephemeral: false,
+        }
+    }
+
+    pub(crate) fn ephemeral(self, is_ephemeral: bool) -> SessionPlan {
+        SessionPlan {
+            is_ephemeral,
+            ..self
         }
     }
 
@@ -54,12 +63,20 @@ impl SessionPlan {
 
     /// The Last Will.
     pub fn will(&self, session: Session) -> Publish {
-        self.status(Status::will(&self.ring, self.speaker(session)))
+        self.status(Status::will(
+            &self.ring,
+            self.speaker(session),
+            self.is_ephemeral,
+        ))
     }
 
     /// The status that a node publishes instead of its will when it is stopped.
     pub(crate) fn farewell(&self, session: Session) -> Publish {
-        self.status(Status::farewell(&self.ring, self.speaker(session)))
+        self.status(Status::farewell(
+            &self.ring,
+            self.speaker(session),
+            self.is_ephemeral,
+        ))
     }
 
     fn speaker(&self, session: Session) -> Speaker<'_> {

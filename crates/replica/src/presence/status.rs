@@ -68,6 +68,9 @@ pub(crate) struct Status {
     /// Covers `tag` and `work`.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     work_tag: String,
+    /// Present if the node's data directory ends with it. Covers `tag`.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    ephemeral_tag: String,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -86,6 +89,7 @@ pub(crate) struct Condition {
     pub(crate) tags: Tags,
     pub(crate) interest: Interest,
     pub(crate) work: String,
+    pub(crate) is_ephemeral: bool,
 }
 
 impl Condition {
@@ -98,6 +102,7 @@ impl Condition {
             tags: Tags::default(),
             interest: Interest::Unknown,
             work: String::new(),
+            is_ephemeral: false,
         }
     }
 }
@@ -120,17 +125,25 @@ impl Status {
     }
 
     /// The will of a node.
-    pub(crate) fn will(ring: &KeyRing, speaker: Speaker<'_>) -> Bytes {
-        Status::offline(ring, speaker, "")
+    pub(crate) fn will(ring: &KeyRing, speaker: Speaker<'_>, is_ephemeral: bool) -> Bytes {
+        Status::offline(ring, speaker, "", is_ephemeral)
     }
 
     /// What a node publishes itself when it is stopped.
-    pub(crate) fn farewell(ring: &KeyRing, speaker: Speaker<'_>) -> Bytes {
-        Status::offline(ring, speaker, STOPPED)
+    pub(crate) fn farewell(ring: &KeyRing, speaker: Speaker<'_>, is_ephemeral: bool) -> Bytes {
+        Status::offline(ring, speaker, STOPPED, is_ephemeral)
     }
 
-    fn offline(ring: &KeyRing, speaker: Speaker<'_>, role: &'static str) -> Bytes {
-        let condition = Condition::plain(role, 0);
+    fn offline(
+        ring: &KeyRing,
+        speaker: Speaker<'_>,
+        role: &'static str,
+        is_ephemeral: bool,
+    ) -> Bytes {
+        let condition = Condition {
+            is_ephemeral,
+            ..Condition::plain(role, 0)
+        };
         Status::sign(ring, speaker, State::Offline, 0, &condition)
     }
 
@@ -167,10 +180,14 @@ impl Status {
             interest_tag: String::new(),
             work: String::new(),
             work_tag: String::new(),
+            ephemeral_tag: String::new(),
         };
         status.tag = ring.tag(&status.tagged(root));
         if !status.interest.is_empty() {
             status.interest_tag = ring.tag(&status.tagged_field("interest", &status.interest));
+        }
+        if condition.is_ephemeral {
+            status.ephemeral_tag = ring.tag(&status.tagged_field("ephemeral", "true"));
         }
         let encode = |status: &Status| serde_json::to_vec(status).expect("a status is plain data");
         let without_work = encode(&status);
@@ -237,9 +254,11 @@ impl Status {
         let is_valid = |name, value: &str, tag: &str| {
             value.is_empty() || ring.verify(&status.tagged_field(name, value), tag)
         };
+        let is_ephemeral = !status.ephemeral_tag.is_empty();
         if !ring.verify(&status.tagged(root), &status.tag)
             || !is_valid("interest", &status.interest, &status.interest_tag)
             || !is_valid("work", &status.work, &status.work_tag)
+            || is_ephemeral && !is_valid("ephemeral", "true", &status.ephemeral_tag)
         {
             return Err(Refused::Tag);
         }
@@ -255,6 +274,7 @@ impl Status {
             },
             count: status.count,
             interest: Interest::parse(&status.interest),
+            is_ephemeral,
             offers: Offers::parse(&status.work),
             node: ActiveNode {
                 name: node.clone(),
@@ -277,6 +297,7 @@ pub(crate) struct Claim {
     pub(super) count: u64,
     pub(super) interest: Interest,
     pub(super) offers: Offers,
+    pub(crate) is_ephemeral: bool,
     pub(crate) node: ActiveNode,
 }
 
@@ -290,12 +311,18 @@ impl Claim {
             count: 0,
             interest: Interest::Unknown,
             offers: Offers::default(),
+            is_ephemeral: false,
             node: agreed.as_active(),
         }
     }
 
     pub(crate) fn is_online(&self) -> bool {
         self.online
+    }
+
+    /// Whether the node has announced its own end.
+    pub(crate) fn is_farewell(&self) -> bool {
+        !self.online && self.node.role == STOPPED
     }
 
     /// The session that it speaks of.

@@ -37,6 +37,7 @@ fn a_status_with_any_metric_is_read_as_it_was_signed() {
             tags: Tags::default(),
             interest: Interest::Working,
             work: "alarms alarms/ok".to_owned(),
+            is_ephemeral: true,
         };
         let birth = Status::online(&ring, speaker, 1, &condition);
         let claim = Status::parse(&ring, speaker.root, &name, &birth);
@@ -251,7 +252,7 @@ impl Seen {
             session,
         };
         let status = match news {
-            None => Status::will(&self.ring, speaker),
+            None => Status::will(&self.ring, speaker, false),
             Some((count, role)) => {
                 let condition = Condition::plain(role, 1);
                 Status::online(&self.ring, speaker, count, &condition)

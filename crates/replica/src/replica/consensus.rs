@@ -184,6 +184,10 @@ impl Replica {
                 self.endpoint.broadcast(&Body::Consensus(message, None));
             }
             raft::Effect::Send { to, message } => {
+                if matches!(&message.body, raft::message::Body::TimeoutNow(it) if it.released.is_some())
+                {
+                    self.release_backing();
+                }
                 if let Some(name) = self.name_of(to) {
                     self.endpoint
                         .send(&name, &Body::Consensus(message, Some(to)));

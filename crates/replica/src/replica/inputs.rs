@@ -10,6 +10,7 @@ use protocol::state::Watched;
 use protocol::topic::Topic;
 use protocol::wire::{Body, NodeFacts, RequestError, Stale, StaleRead};
 
+use crate::backing::Process;
 use crate::pair::Pair;
 use crate::presence::{Meaning, Read, Status};
 use crate::replica::identity::name_probe::PROBE_GIVEN_UP;
@@ -321,6 +322,9 @@ impl Replica {
             claim.is_online().then_some(claim.node.role.as_str()),
             retained,
         );
+        if self.mode.is_elect() {
+            self.holders.on_status(&claim, self.now);
+        }
         if over == Link::FIRST {
             let (session, is_online) = (claim.session().id(incarnation), claim.is_online());
             self.with_pair(|pair, at, _| pair.on_status(at, node, session, is_online, retained));
@@ -423,6 +427,27 @@ impl Replica {
             }
             (Body::Pairing(pairing), false) => {
                 self.with_pair(|pair, node, nonces| pair.on_pairing(node, key, pairing, nonces));
+            }
+            (Body::BackingPoll(poll), true) => self.on_backing_poll(
+                &Process {
+                    name: from,
+                    key,
+                    incarnation,
+                },
+                poll,
+            ),
+            (Body::BackingReply(reply), true) => self.on_backing_reply(
+                &Process {
+                    name: from,
+                    key,
+                    incarnation,
+                },
+                &reply,
+            ),
+            (Body::BackingRelease(through), true) => {
+                self.backing
+                    .promise
+                    .on_release(incarnation, through, self.now)
             }
             (Body::TakeOver(order), true) => self.on_take_over(order),
             (Body::Request(request), false) => self.serve(request, Origin::Remote(from)),

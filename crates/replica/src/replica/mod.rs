@@ -16,9 +16,11 @@
 //! before it runs. As an exception, a member of a pair that finds no broker runs without one, and
 //! probes once it is connected.
 
+mod backing;
 mod consensus;
 mod direct;
 mod disk;
+mod ephemeral;
 mod identity;
 mod inputs;
 mod interface;
@@ -42,6 +44,7 @@ use protocol::topic::Topics;
 use protocol::wire::{Body, Holds, from_slice, name};
 use raft::{ClientId, Durable, Lease, NodeKey, Raft, Settings, Time};
 
+use crate::backing::Promise;
 use crate::client::requests::Requests;
 use crate::failover::Failover;
 use crate::formation::Lobby;
@@ -52,6 +55,7 @@ use crate::presence::{Presence, PresenceEvent};
 use crate::service_records::ServiceRecords;
 use crate::split_brain::{SplitBrain, SummaryCache};
 use crate::trouble::Trouble;
+use backing::Backing;
 use consensus::ConsensusState;
 use direct::DirectPaths;
 use disk::compaction::Compaction;
@@ -80,7 +84,7 @@ use status::paths::Site;
 use status::poll::Poll;
 
 pub use identity::founding::Bequest;
-pub use interface::config::{Autopilot, Config, HandOver, StartError};
+pub use interface::config::{Autopilot, Config, HandOver, StartError, Storage};
 pub use interface::event::{
     Event, LeaseReason, Limit, Part, StopReason, TooShort, TransferReason, VoterState,
 };
@@ -105,6 +109,7 @@ enum Phase {
 /// One node of a cluster, as a pure state machine.
 pub struct Replica {
     mode: Mode,
+    storage: Storage,
     endpoint: Endpoint,
     lobby: Lobby,
     presence: Presence,
@@ -152,6 +157,10 @@ pub struct Replica {
     /// The lease as it stood when a session last ended.
     lease_at_cut_off: Option<Lease>,
     survivors: Option<survivors::Survivors>,
+    holders: ephemeral::Holders,
+    backing: Backing,
+    /// The floor of tokens that a take-over in this process has set, or 0.
+    skipped_tokens: u64,
     transfers: Transfers,
     hand_over: HandOverState,
     pace: Pace,
@@ -208,20 +217,21 @@ impl Replica {
         if durable != Durable::default() && !matches!(holds, Holds::Formed(_)) {
             return Err(StartError::Unfinished);
         }
-        let pair = config
+        // A tiebreaker would let both sides of a partitioned broker continue with the keys.
+        let tiebreaker = config
             .tiebreaker
-            .filter(|_| !config.witness)
-            .map(|tiebreaker| {
-                let options = crate::pair::Options {
-                    key: config.key,
-                    tiebreaker,
-                    take_over_after: config.take_over_after,
-                    boot: config.boot,
-                    notes: config.pair_notes.as_deref(),
-                    has_log: matches!(holds, Holds::Formed(_)),
-                };
-                Pair::new(&options, now)
-            });
+            .filter(|_| !config.witness && config.replicas.is_none());
+        let pair = tiebreaker.map(|tiebreaker| {
+            let options = crate::pair::Options {
+                key: config.key,
+                tiebreaker,
+                take_over_after: config.take_over_after,
+                boot: config.boot,
+                notes: config.pair_notes.as_deref(),
+                has_log: matches!(holds, Holds::Formed(_)),
+            };
+            Pair::new(&options, now)
+        });
         let Config {
             name,
             key,
@@ -233,7 +243,6 @@ impl Replica {
             has_leader_work,
             raft: options,
             failover,
-            tiebreaker,
             services,
             ring,
             version,
@@ -241,6 +250,9 @@ impl Replica {
             follows_clear_changes,
             mode,
             autopilot,
+            replicas,
+            storage,
+            scales_down,
             relinquish_timeout,
             frame_version,
             witness,
@@ -270,7 +282,6 @@ impl Replica {
         let mut endpoint = Endpoint::new(name.clone(), key, incarnation, topics, ring, nonces)
             .speaking(frame_version)
             .asking_for_lease(failover.map(Failover::lease));
-        let tiebreaker = tiebreaker.filter(|_| !witness);
         endpoint.tiebreaker = tiebreaker.map(|kind| kind as u8);
         endpoint.has_several = has_local_clients;
         // A pre-vote after a will delays writes by a round trip, which only a plain node with the default lease notices.
@@ -278,7 +289,9 @@ impl Replica {
         let rides_out_outages = mode.is_elect() || failover.is_some() || is_patient;
         let set_lease = failover.map_or(settings.lease(), |it| it.long_lease(Duration::ZERO));
         let longest_lease = Settings::LONG_LEASE.max(set_lease);
+        let promise = Promise::new(client.0, settings.with_lease(longest_lease), now);
         let mut replica = Replica {
+            storage,
             mode,
             endpoint,
             lobby: Lobby::new(name, key, plan, settings, witness, holds)
@@ -317,7 +330,7 @@ impl Replica {
             log_summary: SummaryCache::default(),
             membership: Membership::new(),
             autopilot: AutopilotState::new(autopilot),
-            growth: Growth::default(),
+            growth: Growth::new(scales_down),
             metric_votes: MetricVotes::new(hand_over.unwrap_or_default().hold),
             pair,
             services,
@@ -328,6 +341,9 @@ impl Replica {
             preference: Preference::new(metric),
             lease_at_cut_off: None,
             survivors: None,
+            holders: ephemeral::Holders::default(),
+            backing: Backing::new(promise, replicas),
+            skipped_tokens: 0,
             transfers: Transfers::new(relinquish_timeout),
             hand_over: HandOverState::new(hand_over, follows_clear_changes),
             pace: Pace::new(failover, fixes_lease, has_leader_work),
@@ -351,7 +367,7 @@ impl Replica {
 
     /// The client id, Last Will and subscriptions for each session with a broker.
     pub fn session_plan(&self) -> SessionPlan {
-        SessionPlan::of(&self.endpoint)
+        SessionPlan::of(&self.endpoint).ephemeral(self.storage.is_ephemeral())
     }
 
     /// Takes what has happened, all at once, and returns what is to be done, in order.
@@ -411,6 +427,8 @@ impl Replica {
             self.autopilot_deadline(),
             self.leaving_deadline(),
             self.growth_deadline(),
+            self.backing.deadline(),
+            self.holders.check_at,
             self.ask_pair(Pair::deadline),
             self.lease_clock.deadline(),
             self.held_reads_deadline(),
@@ -496,6 +514,7 @@ impl Replica {
         self.consult_autopilot();
         self.watch_for_stalls();
         self.follow_pace();
+        self.give_up_lost_keys();
         self.check_leaving();
     }
 
@@ -526,6 +545,7 @@ impl Replica {
     /// Updates what is derived from the node's state, and publishes it once for the whole step.
     fn announce(&mut self) {
         self.with_split_brain(|split, node, nonces| split.announce_stance(node, nonces));
+        self.keep_backing();
         self.update_rank();
         self.update_limits();
         self.update_broadcast_version();

@@ -298,16 +298,25 @@ impl Replica {
             }
             (Action::GoAlone, Some((key, peer))) => {
                 let (peer, by) = (peer.to_string(), self.tiebreaker());
-                self.go_alone(raft::Input::GoAlone(key), PairEvent::GoesAlone { peer, by });
+                self.go_alone(
+                    raft::Input::GoAlone(key),
+                    Event::Pair(PairEvent::GoesAlone { peer, by }),
+                );
             }
         }
     }
 
     /// Goes on as the only voter, with terms and tokens far ahead, and reports that as `event`.
     pub(super) fn take_over(&mut self, event: PairEvent) {
-        let floor = self.with_split_brain(|split, node, _| split.on_take_over(node));
-        self.with_pair(|pair, node, _| pair.on_take_over(node, floor));
         let terms = self.split_brain.take_over_term(&self.situation());
+        self.take_over_above(terms, Event::Pair(event));
+    }
+
+    /// Continues as the only voter, in a term above `terms`.
+    pub(super) fn take_over_above(&mut self, terms: raft::Term, event: Event) {
+        let floor = self.with_split_brain(|split, node, _| split.on_take_over(node));
+        self.skipped_tokens = floor;
+        self.with_pair(|pair, node, _| pair.on_take_over(node, floor));
         // The last node of `elect` that has the keys need not be a member.
         let input = match self.log_end_as_survivor().is_some() && self.reaches_broker() {
             true => raft::Input::TakeOverAs(terms, self.endpoint.name.to_string()),
@@ -317,14 +326,14 @@ impl Replica {
     }
 
     /// Has consensus drop the other votes, and reports `event` if it did.
-    fn go_alone(&mut self, input: raft::Input, event: PairEvent) {
+    fn go_alone(&mut self, input: raft::Input, event: Event) {
         let configured_at = |node: &Replica| node.raft.as_ref().map(Raft::configuration_index);
         let before = configured_at(self);
         self.consensus(input);
         if configured_at(self) != before {
             self.split_brain.on_gone_alone();
             self.voter_reports.is_stale = true;
-            self.event(Event::Pair(event));
+            self.event(event);
             self.event(Event::StatusChanged);
         }
     }

@@ -22,6 +22,7 @@ macro_rules! situation {
             key: $node.endpoint.key,
             incarnation: $node.endpoint.incarnation,
             mode: $node.mode,
+            census: $node.backing.census.as_ref(),
             witness: $node.witness,
             is_running: $node.phase == Phase::Running,
             is_connected: $node.can_work(),
@@ -160,7 +161,8 @@ impl Replica {
             self.mode.is_elect() || self.is_in_pair() || self.raft.as_ref().is_some_and(is_alone)
         };
         let pair = self.pair.as_ref().filter(|_| is_ranked());
-        pair.map(Pair::skipped_tokens)
+        let without_pair = self.backing.census.as_ref().map(|_| self.skipped_tokens);
+        pair.map(Pair::skipped_tokens).or(without_pair)
     }
 
     pub(super) fn yields(&self) -> bool {

@@ -55,7 +55,7 @@ impl Replica {
     }
 
     /// Whether this node has no keys, and waits for the nodes that have them.
-    fn awaits_keys(&self) -> bool {
+    pub(super) fn awaits_keys(&self) -> bool {
         let node = self.situation();
         matches!(
             self.lobby.standing_trouble(),
@@ -79,7 +79,7 @@ impl Replica {
         let is_meant =
             order.incarnation == self.endpoint.incarnation.0 && order.term == self.term();
         if is_meant && outage.is_some() && self.mode.is_elect() && self.reaches_broker() {
-            if !self.is_best_survivor() {
+            if !self.is_best_survivor(true) {
                 return;
             }
             if let Some(Trouble::NoQuorum { missing, .. }) = &outage
@@ -129,13 +129,18 @@ impl Replica {
                 order,
             })
         });
-        if self.presence.get(name).is_some_and(|node| node.key == key) {
+        let is_counted = self
+            .backing
+            .census
+            .as_ref()
+            .is_some_and(|it| it.hears(name));
+        if self.presence.get(name).is_some_and(|node| node.key == key) || is_counted {
             round.answers.insert(key, survivor);
         }
     }
 
-    /// Returns whether this node is the one to take over. If not, it asks the others or passes the order on.
-    fn is_best_survivor(&mut self) -> bool {
+    /// Returns whether this node is the one to take over. If not, it asks the others, or `forwards` the order.
+    pub(super) fn is_best_survivor(&mut self, forwards: bool) -> bool {
         let (now, limit) = (self.now, self.time_limit(ANSWER_TIME, ANSWER_COMMITS));
         let round = self
             .survivors
@@ -146,15 +151,17 @@ impl Replica {
             answers: BTreeMap::new(),
             has_leader: false,
         });
-        let online = self
-            .presence
-            .active()
-            .filter(|node| node.role != OBSERVER && node.key != self.endpoint.key);
-        let silent: Vec<(Name, NodeKey)> = online
-            .filter(|node| {
-                !round.answers.contains_key(&node.key) && now.since(round.asked_at) < limit
+        let online = self.presence.active().filter(|node| node.role != OBSERVER);
+        // After a partition of the broker, presence may have missed some.
+        let counted = self.backing.census.iter().flat_map(|it| it.processes());
+        let silent: BTreeMap<Name, NodeKey> = online
+            .map(|it| (it.name.clone(), it.key))
+            .chain(counted.map(|it| (it.name.clone(), it.key)))
+            .filter(|(_, key)| {
+                *key != self.endpoint.key
+                    && !round.answers.contains_key(key)
+                    && now.since(round.asked_at) < limit
             })
-            .map(|node| (node.name.clone(), node.key))
             .collect();
         silent
             .iter()
@@ -172,7 +179,7 @@ impl Replica {
             .filter(|(rank, _)| Some(*rank) > own)
             .max_by_key(|(rank, _)| *rank);
         let is_due = silent.is_empty() && !round.has_leader;
-        if let Some((_, best)) = better.filter(|_| is_due) {
+        if let Some((_, best)) = better.filter(|_| is_due && forwards) {
             self.endpoint
                 .send_in_lobby(&best.name, &Body::TakeOver(best.order));
         }

@@ -158,6 +158,11 @@ impl SplitBrain {
         self.others.first().is_some()
     }
 
+    /// Whether the leader of another cluster that stores keys is online.
+    pub(crate) fn hears_other_keys(&self) -> bool {
+        self.others.leaders().any(|(_, state)| state.has_keys)
+    }
+
     pub(crate) fn is_foreign(&self, key: NodeKey) -> bool {
         self.others.state(key).is_some()
     }

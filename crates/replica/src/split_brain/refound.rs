@@ -8,6 +8,8 @@
 //! A voter counts as alive from its first answer in this node's MQTT session until its will. A retained status proves
 //! nothing, since a broker that loses power keeps the statuses and publishes no wills. No will crosses a bridge that is
 //! cut either, so the smaller side stays without a leader for as long as its sessions last.
+//!
+//! With `replicas`, a voter is alive while it answers polls, and only a majority of the replicas gives a cluster up.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -242,12 +244,16 @@ impl SplitBrain {
             && is_auto
             && !node.is_led
             && !self.is_retiring()
+            && node.census.is_none_or(|census| census.has_majority())
             && !self.is_majority_alive(node)
             && !node.cluster_has_keys()
     }
 
     fn is_majority_alive(&self, node: &Situation<'_>) -> bool {
-        let is_alive = |key| key == node.key || self.refounding.is_alive(key);
+        let is_alive = |key| match node.census {
+            Some(census) => !census.is_silent(key),
+            None => key == node.key || self.refounding.is_alive(key),
+        };
         let configuration = node.raft.map(|raft| raft.configuration());
         match configuration.filter(|known| known.all_voters().next().is_some()) {
             Some(configuration) => configuration.has_quorum(is_alive),

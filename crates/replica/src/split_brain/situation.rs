@@ -11,6 +11,7 @@ use protocol::wire::{Formation, name};
 use raft::{NodeKey, Raft, Term, Time};
 
 use super::summary::{LogSummary, SummaryCache};
+use crate::backing::Census;
 use crate::formation::evidence::Evidence;
 use crate::mode::Mode;
 use crate::pair::peer::votes_alone;
@@ -26,6 +27,8 @@ pub(crate) struct Situation<'a> {
     pub(crate) key: NodeKey,
     pub(crate) incarnation: Incarnation,
     pub(crate) mode: Mode,
+    /// `None` without `replicas`.
+    pub(crate) census: Option<&'a Census>,
     pub(crate) witness: bool,
     /// Its name was found free, and it has not stopped.
     pub(crate) is_running: bool,

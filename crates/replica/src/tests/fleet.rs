@@ -24,7 +24,7 @@ pub(super) struct Fleet {
     pub(super) patient: Option<&'static str>,
     /// The last node id that was given out.
     key: u128,
-    configure: fn(&mut Config),
+    pub(super) configure: fn(&mut Config),
 }
 
 impl Fleet {

@@ -783,6 +783,9 @@ fn variant(body: &Body) -> String {
         Body::Several(_) => "several",
         Body::Pairing(_) => "pairing",
         Body::TakeOver(_) => "take-over",
+        Body::BackingPoll(_) => "backing-poll",
+        Body::BackingReply(_) => "backing-reply",
+        Body::BackingRelease(_) => "backing-release",
     };
     outer.to_owned()
 }
@@ -963,6 +966,30 @@ fn frames_of_a_pair() {
     ] {
         assert_eq!(body.version(), version, "{label}");
         assert_pinned(VERSION, version, label, &body);
+    }
+}
+
+#[test]
+fn frames_of_replicas() {
+    let (sent_at, term, lease_ms) = (raft::Time(7), Term(4), 1_000);
+    let reply = protocol::wire::BackingReply {
+        to: INCARNATION.0,
+        asked_at: sent_at,
+        lease_ms,
+        backer: 9,
+        replicas: Some(3),
+        taken_term: Some(term),
+    };
+    for body in [
+        Body::BackingPoll(protocol::wire::BackingPoll {
+            sent_at,
+            term,
+            lease_ms,
+        }),
+        Body::BackingReply(reply),
+        Body::BackingRelease(sent_at),
+    ] {
+        assert_pinned(VERSION, VERSION, &variant(&body), &body);
     }
 }
 
@@ -1155,10 +1182,11 @@ fn records() {
         tags: Tags::default(),
         interest: crate::Interest::Unknown,
         work: String::new(),
+        is_ephemeral: false,
     };
     for (mode, ring) in [("keyed", key), ("insecure", KeyRing::insecure())] {
         let birth = Status::online(&ring, speaker, 1, &condition);
-        let will = Status::will(&ring, speaker);
+        let will = Status::will(&ring, speaker, false);
         for (kind, status) in [("birth", birth), ("will", will)] {
             let path = file(OLDEST, &format!("{kind}-{mode}")).with_extension("json");
             if std::env::var_os("UPDATE_GOLDEN").is_some() {

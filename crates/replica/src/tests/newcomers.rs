@@ -17,19 +17,19 @@ impl Fleet {
         fleet
     }
 
-    fn put(&mut self, who: &str, key: &'static str) -> Result<Answer, RequestError> {
+    pub(super) fn put(&mut self, who: &str, key: &'static str) -> Result<Answer, RequestError> {
         self.world
             .ask(who, Operation::Write(Write::put(key, "x")), 3 * SECOND)
     }
 
-    fn has(&mut self, who: &str, key: &'static str) -> Result<bool, RequestError> {
+    pub(super) fn has(&mut self, who: &str, key: &'static str) -> Result<bool, RequestError> {
         let answer = self
             .world
             .ask(who, Operation::Get(key.into()), 3 * SECOND)?;
         Ok(matches!(answer, Answer::Read(reading) if reading.value.is_some()))
     }
 
-    fn kill_all(&mut self, names: &[&str]) {
+    pub(super) fn kill_all(&mut self, names: &[&str]) {
         names.iter().for_each(|who| self.world.kill(who));
     }
 
@@ -38,7 +38,7 @@ impl Fleet {
     }
 
     #[track_caller]
-    fn assert_waits(&mut self, who: &str) {
+    pub(super) fn assert_waits(&mut self, who: &str) {
         self.run(15);
         let trouble = self
             .world

@@ -103,6 +103,7 @@ impl Profile {
             return config;
         }
         Config {
+            replicas: self.has_replicas.then_some(self.voters as u8),
             failover: self.failover(),
             raft: self.failover().map_or(config.raft, Failover::options),
             ..config.electing()
@@ -399,7 +400,12 @@ impl World {
         self.happened("a leader rides out an outage");
     }
 
-    fn await_leader(&mut self, bound: Micros, who: &str, is_wanted: impl Fn(usize) -> bool) {
+    pub(super) fn await_leader(
+        &mut self,
+        bound: Micros,
+        who: &str,
+        is_wanted: impl Fn(usize) -> bool,
+    ) {
         let until = self.now + bound;
         while !self.claimants().into_iter().any(&is_wanted) {
             let checker = Checker::Convergence;
@@ -414,9 +420,13 @@ impl World {
 
 impl Elections {
     /// A process starts on a host. Unless it continues a retired one, its program starts afresh.
-    pub(crate) fn on_start(&mut self, host: usize) -> Bequest {
+    pub(crate) fn on_start(&mut self, host: usize, has_replicas: bool) -> Bequest {
         // The simulator gives each process a new clock, so the times of the work's history would be meaningless.
         let program = self.programs.remove(&host);
-        program.and_then(|it| it.bequest).unwrap_or_default()
+        let bequest = program.and_then(|it| it.bequest);
+        // Across a partition, only the backers' memory carries the highest token.
+        self.has_forgotten |=
+            has_replicas && bequest.is_none() && !(self.past.is_empty() && self.open.is_empty());
+        bequest.unwrap_or_default()
     }
 }

@@ -12,6 +12,7 @@
 //!   and `lone.rs` do so for a pair with `--take-over-after`, and `elect.rs` for nodes that only
 //!   elect a leader.
 //! - `newcomers.rs` adds machines with new names, disks and cluster keys.
+//! - `replicas.rs` replaces processes around a broker cluster that splits.
 //! - `outcome.rs` checks the result after all faults have healed.
 
 mod bridge;
@@ -21,6 +22,7 @@ mod newcomers;
 mod outcome;
 mod plant;
 mod programs;
+mod replicas;
 mod take_over;
 mod users;
 
@@ -97,6 +99,7 @@ impl World {
         self.calm();
         match self.plan.profile.is_plant() {
             true if self.plan.profile.stores_keys => self.check_newcomers(),
+            true if self.plan.profile.has_replicas => self.check_replicas(),
             true if self.plan.profile.elects => self.check_elections(),
             true if self.plan.profile.take_over_after > 0 => self.check_take_overs(),
             true => self.check_plant(),

@@ -61,7 +61,7 @@ impl World {
         self.rebuild(first);
     }
 
-    fn replace_disk(&mut self, host: usize) {
+    pub(super) fn replace_disk(&mut self, host: usize) {
         self.die(host, Death::Host);
         let disk = &self.hosts[host].disk;
         self.sites.wiped.insert(disk.key);

@@ -201,6 +201,9 @@ class RaftNode(State):
         expect_voters: int | None = None,
         auto: bool | None = None,
         join: bool | None = None,
+        replicas: int | None = None,
+        single_broker: bool | None = None,
+        ephemeral: bool | None = None,
         cluster: str | None = None,
         prefix: str | None = None,
         cluster_key: str | None = None,
@@ -300,8 +303,12 @@ class RaftNode(State):
         """Make a node for leader election and presence: `async with RaftNode.elect("mqtt://localhost", "gw-1")`.
 
         The node with the lowest `metric` leads, down to the last one left. It needs no voters and no `data_dir`, and a
-        cluster key only if the broker is on another machine. That broker must be one process, neither clustered nor
-        bridged. The options are those of the constructor, and each overrides a default of this mode.
+        cluster key only if the broker is on another machine. The options are those of the constructor, and each
+        overrides a default of this mode.
+
+        The broker must be one process, which `single_broker` declares. On a clustered or bridged one, set `replicas` to
+        the most processes that ever run at once: a leader then needs more than half that many. `ephemeral` declares
+        that the data directories end with their processes, as in a container without a volume.
         """
         node = cls(*args, **options)
         node._given["elect"] = True

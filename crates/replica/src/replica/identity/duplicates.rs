@@ -215,10 +215,9 @@ impl Replica {
 
     /// A lost disk under `--auto`, which mends it. Storage that forgets at each boot shows only so, whatever its kind.
     fn new_disk(&self) -> Option<Trouble> {
-        let raft = self
-            .raft
-            .as_ref()
-            .filter(|_| self.lobby.is_auto() && self.duplicates.started_empty)?;
+        let raft = self.raft.as_ref().filter(|_| {
+            self.lobby.is_auto() && self.duplicates.started_empty && !self.storage.is_ephemeral()
+        })?;
         if self.set_aside.is_some() {
             return None; // The node has emptied its directory itself, and the disk has kept the snapshot.
         }

@@ -8,7 +8,9 @@ use protocol::channel::refused::Refused;
 use protocol::name::Name;
 use protocol::state::tokens::Told;
 use protocol::topic::Topic;
+use raft::Time;
 
+use crate::backing::Promise;
 use crate::formation::evidence::KeysOnDisk;
 use crate::presence::OBSERVER;
 use crate::replica::Replica;
@@ -18,6 +20,8 @@ use crate::replica::Replica;
 pub struct Bequest {
     known: Told,
     has_lost_majority: bool,
+    /// On a clock that starts with the bequest.
+    promise: Option<Promise>,
     keys_on_disk: Option<KeysOnDisk>,
 }
 
@@ -40,6 +44,7 @@ impl Replica {
         };
         Bequest {
             known,
+            promise: Some(self.backing.promise.shifted(self.now, Time(0))),
             has_lost_majority: *successor == self.endpoint.name,
             keys_on_disk: self.lobby.evidence.on_disk.clone(),
         }
@@ -50,6 +55,9 @@ impl Replica {
         self.split_brain
             .on_told(bequest.known.revision, bequest.known.term);
         self.lobby.evidence.on_disk = bequest.keys_on_disk;
+        if let Some(promise) = bequest.promise {
+            self.backing.promise = promise.shifted(Time(0), self.now);
+        }
         if bequest.has_lost_majority {
             self.lobby.set_cluster_given_up();
         }

@@ -32,6 +32,12 @@ pub struct Config {
     pub plan: Plan,
     /// Whether the rules of `elect` apply.
     pub mode: Mode,
+    /// With [`Mode::Elect`]: the most processes that ever run at once. A leader needs the backing of more than half.
+    pub replicas: Option<u8>,
+    /// With [`Mode::Elect`]: how long the data directory lasts.
+    pub storage: Storage,
+    /// Whether voters that stop together are being scaled down, and not powered off. They then pass their votes on.
+    pub scales_down: bool,
     /// The node's metric at start.
     pub metric: Metric,
     /// The node's tags.
@@ -123,6 +129,9 @@ impl Config {
             hand_over: Some(HandOver::default()),
             follows_clear_changes: false,
             mode: Mode::Standard,
+            replicas: None,
+            storage: Storage::Disk,
+            scales_down: false,
             autopilot: None,
             relinquish_timeout: Duration::from_secs(10),
             frame_version: VERSION,
@@ -139,6 +148,24 @@ impl Config {
             ring: KeyRing::of(key),
             ..self
         }
+    }
+}
+
+/// How long a data directory lasts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Storage {
+    /// It outlasts the process and the machine's power.
+    Disk,
+    /// This node's directory was found to be in memory.
+    Memory,
+    /// The program has declared that the directories of all its nodes end with their processes.
+    Ephemeral,
+}
+
+impl Storage {
+    /// Whether the directory counts as lost once its process has ended.
+    pub fn is_ephemeral(self) -> bool {
+        self != Storage::Disk
     }
 }
 

@@ -107,6 +107,11 @@ pub enum Event {
         /// The member's name.
         node: String,
     },
+    /// The missing nodes had the keys in ephemeral directories and have ended, so this node no longer waits for them.
+    HoldersEnded {
+        /// Whether a running node still has a copy.
+        keeps_keys: bool,
+    },
     /// A limit that a user has set is too short for the link or the disk.
     TooShort(TooShort),
     /// The tiebreaker of a pair has become ready, or has decided.

@@ -261,7 +261,7 @@ impl Replica {
     }
 
     /// Whether another node has announced that it is shutting down.
-    pub(super) fn is_shutting_down(&self, name: &str) -> bool {
+    pub(crate) fn is_shutting_down(&self, name: &str) -> bool {
         self.presence
             .get(name)
             .is_some_and(|node| self.presence.interest(&node.name) == Interest::Stopping)

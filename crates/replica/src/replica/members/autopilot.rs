@@ -94,7 +94,14 @@ impl Replica {
         let awaits_votes = |raft: &Raft| {
             let configuration = raft.configuration();
             let is_heard = |key: &NodeKey| raft.follower(*key).is_some_and(|f| f.is_heard);
-            configuration.voters.len() < 3 && configuration.learners.keys().any(is_heard)
+            let lacks_voter = || {
+                configuration
+                    .voters
+                    .iter()
+                    .any(|(key, name)| self.is_replaceable(*key, name))
+            };
+            configuration.learners.keys().any(is_heard)
+                && (configuration.voters.len() < 3 || lacks_voter())
         };
         let is_urgent = self.mode.is_elect() && self.raft.as_ref().is_some_and(awaits_votes);
         let interval = if is_urgent { QUICK_INTERVAL } else { INTERVAL };

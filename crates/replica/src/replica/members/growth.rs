@@ -15,11 +15,13 @@
 //! stopped with it, mends itself once both are back.
 //!
 //! Votes go where they are of use. An empty newcomer takes the vote of the voter whose name it bears, if
-//! that is gone. A voter that is gone for long gives its vote to a learner, or just loses it where an odd
-//! number of three voters or more is left. A node that is stopped passes its vote on first, if a learner is
-//! there or the others could not decide without it: of two that are left one alone then has the vote. But
-//! voters that stop within seconds of each other keep their votes, since the last one is about to stop too.
-//! Nodes of `elect` that store keys always give their votes up, so that a program can be scaled down to one node.
+//! that is gone. A learner takes the vote of a voter that was stopped or is gone for long, and under `elect` that of any
+//! voter that no longer answers. Without a learner, a voter that is gone for long loses its vote where an odd number of
+//! three or more is left.
+//!
+//! A node that is stopped passes its vote on first, if a learner is there or the others could not decide without it: of
+//! two that are left one alone then has the vote. Machines of `mqraft` that stop within seconds of each other keep their
+//! votes, since the last one is about to stop too. Nodes of `elect` without `replicas` always give their votes up.
 //!
 //! Nothing here is safe or unsafe by itself: each step is a change of members like an operator's.
 
@@ -57,8 +59,14 @@ const LEAVING_COMMITS: u32 = 10;
 /// Voters that stop within this time of each other are being shut down together, as by a UPS.
 const TOGETHER: Duration = Duration::from_secs(10);
 
+/// How long a voter that stops listens for others that stop with it, before it decides to keep its vote.
+const SCALE_DOWN_WAIT: Duration = Duration::from_millis(250);
+
+/// Under `elect`, a learner replaces a voter that has been silent for this long, even without its will.
+const ELECT_DWELL: Duration = Duration::from_secs(3);
+
 /// How many members without a vote are kept that are gone.
-const MAX_GONE: usize = 8;
+pub(super) const MAX_GONE: usize = 8;
 
 /// The mark on requests of the node's own.
 const OWN_REQUEST: Token = Token(u64::MAX);
@@ -77,6 +85,17 @@ pub(crate) struct Growth {
     voter_stopped_at: Option<Time>,
     /// The machine shuts down, as all do under a UPS.
     is_system_stopping: bool,
+    /// See [`Config::scales_down`](crate::Config::scales_down).
+    scales_down: bool,
+}
+
+impl Growth {
+    pub(crate) fn new(scales_down: bool) -> Growth {
+        Growth {
+            scales_down,
+            ..Growth::default()
+        }
+    }
 }
 
 struct Departure {
@@ -236,6 +255,16 @@ impl Replica {
             && !(self.is_stopping(key) && self.shrinks_with_nodes())
     }
 
+    /// Whether a learner should take this voter's vote without waiting for the dwell time.
+    pub(super) fn is_replaceable(&self, key: NodeKey, name: &str) -> bool {
+        let is_silent_for = |time| self.autopilot.has_been(key, false, time, self.now);
+        let is_offline = !self.reaches(key, name);
+        let is_quick = self.mode.is_elect() && self.autopilot.plan().is_none();
+        self.growth.scales_down && is_offline && self.presence.was_stopped(name, key)
+            || is_quick
+                && (is_silent_for(ELECT_DWELL) || is_offline && is_silent_for(Duration::ZERO))
+    }
+
     /// The next change of the voters, and why.
     pub(super) fn next_votes(&self) -> Option<(Vec<MemberChange>, String)> {
         let raft = self.raft.as_ref()?;
@@ -260,7 +289,22 @@ impl Replica {
             let mut there = spares.iter().chain(voters);
             is_gone && there.any(|other| *other != key && configuration.name(*other) == name)
         };
-        let is_lost = |key: &NodeKey| is(*key, false, dwell) || is_replaced(*key);
+        let is_overdue = |key: &NodeKey| is(*key, false, dwell) || is_replaced(*key);
+        let unused_spares = spares.len().saturating_sub(
+            configuration
+                .voters
+                .keys()
+                .filter(|key| is_overdue(key))
+                .count(),
+        );
+        let early: Vec<NodeKey> = configuration
+            .voters
+            .iter()
+            .filter(|(key, name)| !is_overdue(key) && self.is_replaceable(**key, name))
+            .map(|(key, _)| *key)
+            .take(unused_spares)
+            .collect();
+        let is_lost = |key: &NodeKey| is_overdue(key) || early.contains(key);
         let voters = configuration.voters.keys().copied();
         let (leave, mut stay): (Vec<NodeKey>, Vec<NodeKey>) = voters.partition(is_lost);
         stay.sort_by_cached_key(|key| {
@@ -305,6 +349,9 @@ impl Replica {
             } else {
                 changes.push(MemberChange::Demote(*key));
                 why.push(match is_lost(key) {
+                    true if early.contains(key) => {
+                        format!("{name} loses its vote, since it is offline")
+                    }
                     true => format!("{name} loses its vote, silent for {} s", dwell.as_secs()),
                     false => format!("{name} gives up its vote, an odd number of voters is safer"),
                 });
@@ -313,6 +360,12 @@ impl Replica {
         if changes.is_empty() {
             // Where names are new at each start, members that never come back would fill the list.
             let learners = configuration.learners.keys().copied();
+            let dwell = match self.mode.is_elect()
+                && configuration.learners.len() >= Configuration::MAX_LEARNERS
+            {
+                true => ELECT_DWELL,
+                false => dwell,
+            };
             let gone: Vec<NodeKey> = learners.filter(|key| is(*key, false, dwell)).collect();
             let key = *gone.first().filter(|_| gone.len() > MAX_GONE)?;
             changes.push(MemberChange::Remove(key));
@@ -406,7 +459,13 @@ impl Replica {
         }
         let changes = self.farewell_changes();
         if changes.is_empty() {
-            return false;
+            let until =
+                departure.map_or(self.now, |it| it.since) + self.time_limit(SCALE_DOWN_WAIT, 2);
+            let waits = self.growth.scales_down && self.grows() && self.now < until;
+            if waits {
+                self.leaves_by(until);
+            }
+            return waits;
         }
         // A leader had to find its successor before.
         self.growth.departure = Some(Departure {
@@ -547,6 +606,15 @@ impl Replica {
                 .map(|key| MemberOperation::Demote(self.exactly(key)))
                 .collect();
         }
+        let stops = |key: &NodeKey| {
+            self.growth.scales_down
+                && !self.is_in_pair()
+                && self.is_shutting_down(&self.called(*key))
+        };
+        let is_there = |key: &NodeKey| is_there(key) && !stops(key);
+        if self.growth.scales_down && !configuration.all_members().any(|key| is_there(&key)) {
+            return Vec::new();
+        }
         let learners = configuration.learners.keys().copied();
         let spares = self.ranked(configuration, learners.filter(is_there).collect(), &[]);
         let others = || {
@@ -564,7 +632,16 @@ impl Replica {
         let size = configuration.voters.len();
         let mut next = votes.next(size);
         if 2 * next.iter().filter(|key| is_there(key)).count() <= next.len() {
-            if self.is_shut_down_with_others() {
+            // A replica that is only cut off can form a majority with this one, once that is back with its disk.
+            let may_return = |key| {
+                !is_there(&key)
+                    && !stops(&key)
+                    && !self.presence.was_stopped(&self.called(key), key)
+            };
+            let keeps_vote = self.backing.census.is_some()
+                && !self.storage.is_ephemeral()
+                && others().any(may_return);
+            if keeps_vote || self.is_shut_down_with_others() {
                 return Vec::new();
             }
             // Voters that are gone already may not come back before they are needed.
@@ -589,9 +666,9 @@ impl Replica {
         configuration.all_members().map(operation).collect()
     }
 
-    /// Whether each voter that stops gives up its vote. Without keys, the last node would create a new cluster instead.
+    /// Whether each voter that stops gives up its vote. With `replicas`, two voters would shrink to one.
     fn shrinks_with_nodes(&self) -> bool {
-        self.mode.is_elect() && !self.store.is_free_of_user_keys()
+        self.mode.is_elect() && self.backing.census.is_none()
     }
 
     /// Whether this voter has to pass its vote on to members that keep running, even if that means waiting for an election.
@@ -618,7 +695,10 @@ impl Replica {
     }
 
     fn is_shut_down_with_others(&self) -> bool {
-        let stopped_at = self.growth.voter_stopped_at;
+        let stopped_at = self
+            .growth
+            .voter_stopped_at
+            .filter(|_| !self.growth.scales_down);
         self.growth.is_system_stopping || stopped_at.is_some_and(|at| self.now.since(at) < TOGETHER)
     }
 
@@ -627,7 +707,7 @@ impl Replica {
     pub fn heeds_system_state(&self) -> bool {
         let voters = self.voters();
         let misses_voter = voters.iter().any(|(key, name)| !self.reaches(*key, name));
-        self.grows() && (misses_voter || self.shrinks_with_nodes())
+        self.grows() && (misses_voter || self.growth.scales_down || self.shrinks_with_nodes())
             || self.pair.as_ref().is_some_and(Pair::takes_over_by_time)
     }
 

@@ -156,7 +156,9 @@ impl Replica {
     /// Whether this node, which is no member any more, only made room for a better one. An operator's removal of a
     /// learner leaves a free place.
     pub(super) fn was_displaced(&self, configuration: &Configuration) -> bool {
-        self.grows() && !self.membership.was_voter && is_full(configuration)
+        let was_forgotten =
+            self.mode.is_elect() && configuration.learners.len() >= super::growth::MAX_GONE;
+        was_forgotten || self.grows() && !self.membership.was_voter && is_full(configuration)
     }
 }
 

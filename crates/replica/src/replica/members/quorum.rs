@@ -23,7 +23,7 @@ pub(crate) struct Quorum {
     /// The start of the outage by the reports on voters: a leader notices only after a while that it is alone.
     pub(super) offline_since: Option<Time>,
     /// The majority has been missing for long enough to count as an outage.
-    pub(super) is_lost: bool,
+    pub(crate) is_lost: bool,
 }
 
 impl Replica {

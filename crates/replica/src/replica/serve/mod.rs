@@ -184,6 +184,9 @@ impl Replica {
         {
             return Some(refusal);
         }
+        if let Some(refusal) = self.refusal_without_backing(operation) {
+            return Some(refusal);
+        }
         if !operation.fits() {
             return Some(Answer::TooLarge(MAX_VALUE as u64));
         }

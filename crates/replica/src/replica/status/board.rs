@@ -83,6 +83,7 @@ impl Replica {
             metric: self.metric,
             tags: self.board.tags.clone(),
             interest: self.interest(),
+            is_ephemeral: self.storage.is_ephemeral(),
             work: self.preference.published_offers.clone(),
         }
     }

@@ -39,6 +39,8 @@ pub(crate) struct Hint {
     unchanged: Vec<String>,
     /// If the cluster stores keys: the index of the configuration whose members are listed.
     keys_on: Option<raft::Index>,
+    /// The number of those members, where it changes within one configuration.
+    holders: Option<usize>,
 }
 
 impl Replica {
@@ -92,13 +94,17 @@ impl Replica {
     }
 
     /// The members that hold the state, voters first.
-    fn key_holders(&self) -> Vec<Name> {
+    pub(crate) fn key_holders(&self) -> Vec<Name> {
         let Some(configuration) = self.raft.as_ref().map(Raft::configuration) else {
             return Vec::new();
         };
+        let learners = configuration
+            .learners
+            .iter()
+            .filter(|(key, name)| !self.has_lost_its_copy(**key, name));
         let members = configuration
             .all_voters()
-            .chain(configuration.learners.keys().copied());
+            .chain(learners.map(|(key, _)| *key));
         let names = members
             .filter(|key| !configuration.is_witness(*key))
             .filter_map(|key| Name::new(configuration.name(key)?).ok());
@@ -159,6 +165,7 @@ impl Replica {
                 .as_ref()
                 .filter(|_| shows_keys)
                 .map(Raft::configuration_index),
+            holders: (shows_keys && self.storage.is_ephemeral()).then(|| self.key_holders().len()),
             alone: alone.map(|raft| raft.configuration_index().0),
             unchanged: self
                 .pair

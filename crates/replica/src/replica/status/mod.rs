@@ -81,7 +81,8 @@ impl Replica {
             let is_ours = |lease: &Lease| raft.leads() && lease.epoch.term == raft.term();
             return self.lease_at_cut_off.filter(is_ours);
         }
-        self.split_brain.limit_lease(&node, raft.lease()?)
+        self.backing
+            .limit(self.split_brain.limit_lease(&node, raft.lease()?)?)
     }
 
     /// The lease under which running work may finish during a hand-over, which withdraws [`Replica::lease`].
@@ -91,7 +92,8 @@ impl Replica {
         if self.phase != Phase::Running || self.split_brain.is_barred(&node) || !self.can_work() {
             return None;
         }
-        self.split_brain.limit_lease(&node, lease)
+        self.backing
+            .limit(self.split_brain.limit_lease(&node, lease)?)
     }
 
     /// The node's own metric, also while it has stepped down.

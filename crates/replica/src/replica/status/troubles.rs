@@ -41,6 +41,7 @@ impl Replica {
         };
         let troubles = self.outage().map(for_library).into_iter();
         troubles
+            .chain(self.backing.census.as_ref().and_then(|it| it.trouble()))
             .chain(self.lobby.standing_trouble().cloned())
             .chain(self.conflict_troubles())
             .chain(self.cancelled_work())
