@@ -284,7 +284,7 @@ class ClassicNode extends RaftNode {
   }
 
   set replicas(count) {
-    if (!Number.isInteger(count) || count < 1 || count > 9) throw wrong('replicas must be a whole number from 1 to 9');
+    if (!Number.isInteger(count) || count < 1 || count > 9) throw wrong('replicas must be of type number, from 1 to 9');
     this.#change('replicas', count);
   }
 

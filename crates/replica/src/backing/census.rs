@@ -97,6 +97,13 @@ impl Census {
             && self.trouble().is_none()
     }
 
+    /// Reports that replicas are missing, and that the loss of one more would stop the leader.
+    pub(crate) fn lack_of_spares(&self) -> Option<Trouble> {
+        let (replicas, heard) = (self.replicas, self.processes.len());
+        (self.is_settled && heard == majority(replicas) && heard < usize::from(replicas))
+            .then_some(Trouble::TooFewReplicas { heard, replicas })
+    }
+
     pub(crate) fn trouble(&self) -> Option<Trouble> {
         let (replicas, heard) = (self.replicas, self.processes.len());
         if let Some(it) = self

@@ -58,7 +58,13 @@ fn one_of_three_says_why_it_does_not_lead() {
     );
     fleet.start("b");
     fleet.first_leader(6_000);
-    assert_eq!(fleet.troubles("a"), []);
+    assert_eq!(
+        fleet.troubles("a"),
+        [Trouble::TooFewReplicas {
+            heard: 2,
+            replicas: 3
+        }]
+    );
 }
 
 #[test]

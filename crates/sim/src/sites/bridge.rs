@@ -13,6 +13,8 @@ use crate::world::World;
 pub(crate) struct Bridge {
     is_up: bool,
     down_until: Micros,
+    /// It does not connect, even after all faults have healed.
+    pub(super) stays_down: bool,
     /// When the last of what is under way arrives.
     latest: Micros,
 }
@@ -30,7 +32,7 @@ impl World {
         let again = self.now + self.rng.between(100 * MS, SECOND);
         self.expect(again, SiteEvent::BridgeConnects);
         let bridge = &mut self.sites.bridge;
-        if bridge.is_up || (self.now < bridge.down_until && !self.faults_end) {
+        if bridge.is_up || bridge.stays_down || (self.now < bridge.down_until && !self.faults_end) {
             return;
         }
         bridge.is_up = true;

@@ -65,8 +65,8 @@ impl World {
             .skip(first)
             .take(nodes.len() / 2 + 1)
             .collect();
-        self.faults_end = false;
-        self.sites.bridge.cut_until(Micros::MAX);
+        self.sites.bridge.cut_until(self.now);
+        self.sites.bridge.stays_down = true;
         for host in nodes {
             let side = usize::from(majority.contains(&host));
             if self.rng.chance(0.4) {
@@ -80,7 +80,7 @@ impl World {
             majority.contains(&host)
         });
         self.happened("a majority leads during a partition");
-        self.faults_end = true;
+        self.sites.bridge.stays_down = false;
         self.await_one_cluster();
     }
 

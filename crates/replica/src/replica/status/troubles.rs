@@ -22,6 +22,13 @@ impl Replica {
         });
         troubles.extend(self.wiped());
         troubles.extend(self.lost_brokers());
+        // Every rollout passes through this state, so it is not logged.
+        troubles.extend(
+            self.backing
+                .census
+                .as_ref()
+                .and_then(|it| it.lack_of_spares()),
+        );
         if let Some(cut_off) = self.ask_pair(Pair::cut_off_trouble) {
             // Their remedies need a broker.
             troubles.retain(|it| !matches!(it, Trouble::Alone { .. } | Trouble::NoPermit { .. }));
