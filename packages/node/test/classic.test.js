@@ -246,6 +246,8 @@ async function members() {
   await until(() => tokens.length === 1);
   node.electionTimeout = 2_000;
   node.heartbeatInterval = 500;
+  assert.throws(() => Object.assign(node, { replicas: '1' }), /number/);
+  node.replicas = 1;
   presenceManager.presenceInterval = 1_000;
   await until(() => !node.isLeader());
   await until(() => node.isLeader());

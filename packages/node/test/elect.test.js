@@ -41,6 +41,15 @@ const fail = () => {
 };
 
 describe('elect', { concurrency: 4 }, () => {
+  test('one of three replicas says why it does not lead, and two have a leader', async (t) => {
+    const options = { cluster: `c${++clusters}`, replicas: 3, ephemeral: true, stderrWarnings: false };
+    const nodes = [await RaftNode.elect(broker.url, 'a', options)];
+    t.after(() => Promise.all(nodes.map((node) => node.stop())));
+    await until('the reason', () => /1 of 3 replicas/.test(nodes[0].status().trouble), 60_000);
+    nodes.push(await RaftNode.elect(broker.url, 'b', options));
+    await until('a leader', () => nodes.some((node) => node.isLeader()), 60_000);
+  });
+
   test('a new node waits for stored keys until it takes over', async (t) => {
     const options = { cluster: `c${++clusters}`, stderrWarnings: false };
     const old = await RaftNode.elect(broker.url, 'a', options);

@@ -1,7 +1,7 @@
 //! Nodes of `elect` with `replicas`, on a cluster of two brokers that splits.
 //!
 //! Replicas are replaced under new names and with empty disks, and any connection may land on either broker. The judge of
-//! `elect.rs` checks that no two lead. After the faults, a majority must get a leader on its side of a lasting partition.
+//! `elect.rs` checks that no two lead. After the faults, the lead must follow a majority that changes sides.
 
 use replica::Name;
 
@@ -12,7 +12,7 @@ use crate::plan::{Profile, Strike};
 use crate::rng::Rng;
 use crate::world::World;
 
-/// How long a majority may take to get a leader, in addition to twice its failover time.
+/// How long a majority may take to get a leader, in addition to its failover time.
 const LEADER_BOUND: Micros = 30 * SECOND;
 
 impl Profile {
@@ -75,13 +75,42 @@ impl World {
                 self.rebalance(host, side);
             }
         }
-        self.run_until(self.now + LEADER_BOUND + 2 * self.plan.profile.failover);
-        self.await_leader(5 * SECOND, "a node of the majority", |host| {
-            majority.contains(&host)
-        });
+        // The lease from before the partition must not count.
+        self.run_until(self.now + self.plan.profile.failover.max(6 * SECOND));
+        self.await_leader_on(1);
+        for side in [0, 1, 0] {
+            self.move_majority_to(side);
+            self.await_leader_on(side);
+        }
         self.happened("a majority leads during a partition");
         self.sites.bridge.stays_down = false;
         self.await_one_cluster();
+    }
+
+    fn hosts_on(&self, side: usize) -> Vec<usize> {
+        let mut hosts = self.voters();
+        hosts.retain(|host| self.hosts[*host].links[0].broker == side);
+        hosts
+    }
+
+    /// Replaces the leader's backers with processes on the other side, where an earlier leader may be waiting for them.
+    fn move_majority_to(&mut self, side: usize) {
+        let (mut others, leaders) = (self.hosts_on(1 - side), self.claimants());
+        others.sort_by_key(|host| leaders.contains(host));
+        let needed = self.voters().len() / 2 + 1 - self.hosts_on(side).len();
+        for host in others.into_iter().take(needed) {
+            self.replace_replica(host, side);
+        }
+    }
+
+    fn await_leader_on(&mut self, side: usize) {
+        let (hosts, bound) = (
+            self.hosts_on(side),
+            LEADER_BOUND + self.plan.profile.failover,
+        );
+        self.await_leader(bound, "a node of the majority", |host| {
+            hosts.contains(&host)
+        });
     }
 
     fn await_one_cluster(&mut self) {
