@@ -5,8 +5,9 @@
 
 use std::time::Duration;
 
+use protocol::state::store::Store;
 use protocol::wire::{Answer, BackingPoll, BackingReply, Body, Operation};
-use raft::{Lease, Raft, Term, Time};
+use raft::{Lease, Raft, Settings, Term, Time};
 
 use crate::backing::{Census, Grants, Process, Promise, Reply, majority};
 use crate::replica::{Event, Phase, Replica};
@@ -26,6 +27,10 @@ pub(super) struct Backing {
     /// The term in which the last poll asked for backing, if it did.
     asked_in: Option<Term>,
     poll_at: Option<Time>,
+    /// When this node last followed a leader, or heard a majority.
+    majority_at: Time,
+    /// It has been in a minority for so long that another cluster may have come and gone.
+    was_apart: bool,
 }
 
 impl Backing {
@@ -36,6 +41,8 @@ impl Backing {
             grants: Grants::default(),
             asked_in: None,
             poll_at: None,
+            majority_at: Time(0),
+            was_apart: false,
         }
     }
 
@@ -79,7 +86,9 @@ impl Replica {
             return;
         };
         census.update(is_polling, timeout, self.now);
-        self.lobby.lacks_replicas = !census.has_majority();
+        let has_majority = census.has_majority();
+        self.lobby.lacks_replicas = !has_majority;
+        self.catch_up_with_clock(has_majority);
         if !is_polling {
             self.backing.poll_at = None;
             return;
@@ -104,6 +113,22 @@ impl Replica {
         self.endpoint.broadcast_in_lobby(&Body::BackingPoll(poll));
         self.on_backing_poll(&self.process(), poll);
         self.check_silent_members();
+    }
+
+    /// Raises the term of a leader that returns from a minority. Its backers may all be new, and know no earlier token.
+    fn catch_up_with_clock(&mut self, has_majority: bool) {
+        let follows = self.raft.is_none() || self.is_led() && !self.leads();
+        let backing = &mut self.backing;
+        let is_long = self.now.since(backing.majority_at) >= Settings::LONG_LEASE;
+        backing.was_apart =
+            !follows && (backing.was_apart || is_long && backing.until() <= Some(self.now));
+        if follows || has_majority {
+            backing.majority_at = self.now;
+        }
+        if has_majority && self.leads() && std::mem::take(&mut self.backing.was_apart) {
+            self.split_brain
+                .on_told(0, Store::default().term_at(Term(0), self.wall_clock()));
+        }
     }
 
     /// Has presence check the members that do not answer, since their wills may never arrive.

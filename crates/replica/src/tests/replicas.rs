@@ -101,14 +101,17 @@ fn the_lead_follows_the_majority_across_a_partition_and_tokens_grow() {
 fn a_new_process_waits_for_the_promise_of_the_one_that_it_replaces() {
     // Each side has a sole voter, which needs only one backer.
     let mut fleet = Fleet::new(three_replicas);
+    fleet.world.unix_time = Some(std::time::Duration::from_secs(1_800_000_000));
     fleet.split(&["a", "b", "e"], &["c", "d"]);
     fleet = fleet.with(&["a", "b"]);
     fleet.world.kill("b");
     fleet = fleet.with(&["c", "d"]);
+    let before = fleet.token();
     fleet.world.kill("d");
     fleet.start("e");
     fleet.run(8);
     assert_eq!(fleet.leaders(), ["a"]);
+    assert!(fleet.token() > before, "by the clock alone");
 }
 
 #[test]
