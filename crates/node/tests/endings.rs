@@ -171,11 +171,17 @@ fn check(api: Api, url: &str, line: &'static str) {
 fn check_all(api: Api, applies: fn(&str) -> bool) {
     let broker = Broker::start();
     let (url, lines) = (&broker.url(), include_str!("endings.txt").lines());
-    thread::scope(|scope| {
-        for line in lines.filter(|it| !it.starts_with('#') && applies(it)) {
-            scope.spawn(move || check(api, url, line));
-        }
-    });
+    let cases: Vec<&str> = lines
+        .filter(|it| !it.starts_with('#') && applies(it))
+        .collect();
+    // All at once would starve the nodes of a slow machine beyond their leases.
+    for batch in cases.chunks(4) {
+        thread::scope(|scope| {
+            for &line in batch {
+                scope.spawn(move || check(api, url, line));
+            }
+        });
+    }
 }
 
 #[test]

@@ -100,7 +100,7 @@ def check(broker, folder, api, case):
 @pytest.mark.parametrize("api", ["async", "sync"])
 def test_work_ends_as_the_table_says(broker, tmp_path, api):
     cases = [it for it in CASES if api == "async" or "is-cancelled" not in it]
-    with ThreadPoolExecutor(len(cases)) as threads:
+    with ThreadPoolExecutor(6) as threads:
         list(threads.map(functools.partial(check, broker, tmp_path, api), cases))
 
 

@@ -12,7 +12,7 @@ use raft::{
     RequestNumber, Term,
 };
 use store::{RealDisk, Store, StoreOptions};
-use testkit::{Broker, PATIENCE, Rng, TempDir, number_from_env, sized, temp_dir, wait_for};
+use testkit::{Broker, PATIENCE, Rng, TempDir, number_from_env, sized, wait_for};
 
 use super::writer::Writer;
 use crate::common::NAMES;
@@ -72,7 +72,7 @@ fn no_acknowledged_write_is_lost() {
 
 #[test]
 fn the_judge_finds_a_write_in_a_masked_frame() {
-    let (home, options) = (temp_dir(), StoreOptions::new("gw-1", "plant"));
+    let (home, options) = (dir_on_disk(), StoreOptions::new("gw-1", "plant"));
     let disk = RealDisk::open(home.path()).unwrap();
     let (mut store, _) = Store::open(disk, &options, || NodeKey(1)).unwrap();
     // A sector of zeros forces a mask, as does a frame that ends one byte into a sector.
@@ -107,7 +107,7 @@ struct Site {
 
 impl Site {
     fn start() -> Site {
-        let (broker, homes) = (Broker::start(), NAMES.map(|_| temp_dir()));
+        let (broker, homes) = (Broker::start(), NAMES.map(|_| dir_on_disk()));
         let nodes = [0, 1, 2].map(|n| Writer::start(&broker.url(), NAMES[n], homes[n].path(), KEY));
         let mut site = Site {
             nodes,
@@ -151,7 +151,7 @@ impl Site {
 
     fn newcomer(&mut self, key: u8) {
         self.cut_power();
-        self.assert_visitor_waits(temp_dir().path(), key);
+        self.assert_visitor_waits(dir_on_disk().path(), key);
         self.restart_all();
     }
 
@@ -163,7 +163,7 @@ impl Site {
 
     fn newcomer_without_evidence(&mut self, _: usize) {
         self.cut_power_of_broker_too();
-        let home = temp_dir();
+        let home = dir_on_disk();
         let mut visitor = Writer::start(&self.broker.url(), "a-visitor", home.path(), KEY);
         visitor.await_writes();
         self.restart_all();
@@ -180,7 +180,7 @@ impl Site {
 
     fn new_disk(&mut self, n: usize) {
         self.cut_power();
-        self.homes[n] = temp_dir();
+        self.homes[n] = dir_on_disk();
         self.restart(n);
         self.nodes[n].await_log(WAITS);
         others(n).for_each(|n| self.restart(n));
@@ -188,7 +188,7 @@ impl Site {
 
     fn new_disk_without_evidence(&mut self, n: usize) {
         self.cut_power_of_broker_too();
-        self.homes[n] = temp_dir();
+        self.homes[n] = dir_on_disk();
         self.restart(n);
         self.nodes[n].await_writes();
         others(n).for_each(|n| self.restart(n));
@@ -282,4 +282,9 @@ fn files(path: &Path, prefix: &str) -> Vec<PathBuf> {
             .collect(),
         Err(_) => Vec::from_iter(name.starts_with(prefix).then(|| path.to_owned())),
     }
+}
+
+/// The system's temporary directory may be in memory, and keys there are not waited for.
+fn dir_on_disk() -> TempDir {
+    TempDir::new_in(env!("CARGO_TARGET_TMPDIR")).unwrap()
 }
