@@ -1,7 +1,7 @@
 //! Notices a connection that answers pings but delivers no messages.
 //!
-//! A RabbitMQ node can leave a consumer in that state after a partition, until it reconnects. So with `replicas`, an idle
-//! consumer sends a marker through its session now and then.
+//! A RabbitMQ node can leave a consumer in that state after a partition, and a connection through another node can end it.
+//! So with `replicas`, an idle consumer sends a marker through its session now and then.
 
 use std::time::Duration;
 
