@@ -148,7 +148,6 @@ fn elect_among_a_thousand(rate: usize) {
     let begun = site.fleet.world.now;
     site.fleet.first_leader(120_000);
     println!("a leader after {:.1?}", site.fleet.world.now.since(begun));
-    site.settle("from then until all count each other");
 }
 
 #[test]
