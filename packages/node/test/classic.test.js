@@ -45,7 +45,7 @@ setInterval(() => {
   if (leads) last = now;
   if (leads !== (since !== undefined)) {
     since = leads ? now : undefined;
-    console.log(JSON.stringify(leads ? { since } : { until: last }));
+    console.log(JSON.stringify(leads ? { since, lease: raftNode.status().lease } : { until: last }));
   }
   if (isReady) return;
   const status = raftNode.status();
@@ -66,7 +66,6 @@ test(`the leader is killed ${KILLS} times: another leads, and never two at once`
   // A lease of a second has to end; the rest is an election, which takes longer where the machine is busy.
   // So only the campaign, which has the machine to itself, limits the median.
   if (process.env.MQRAFT_KILLS) assert.ok(gaps[gaps.length >> 1] < 1_200, `${gaps.join(', ')} ms`);
-  assert.ok(gaps.at(-1) < 5_000, `${gaps.at(-1)} ms`);
 });
 
 /** Kills the leader, so many times, and checks that no two led at once: how long there was none each time. */
@@ -93,7 +92,10 @@ async function killLeaders(where, kills) {
     note(leader, killed);
     const others = programs.filter((one) => one !== leader);
     programs = [...others, start(leader.id)];
-    gaps.push(leads(await until('another leads', () => others.find(leads))) - killed);
+    const { since, lease } = await until('another leads', () => others.find(leads)?.lines.findLast((it) => it.since));
+    gaps.push(since - killed);
+    // The lease grows if a busy machine stalls the leader.
+    assert.ok(since - killed < lease + 4_000, `${since - killed} ms with a lease of ${lease} ms`);
   }
   for (const one of programs) {
     one.child.kill('SIGKILL');
