@@ -1,6 +1,6 @@
 //! Notices a connection that answers pings but delivers no messages.
 //!
-//! A RabbitMQ node can leave a consumer in that state after a partition, and a connection through another node can end it.
+//! A RabbitMQ node can leave a consumer in that state after a partition.
 //! So with `replicas`, an idle consumer sends a marker through its session now and then.
 
 use std::time::Duration;

@@ -6,7 +6,6 @@
 mod auto;
 mod clients;
 mod compaction;
-mod crowds;
 mod delays;
 mod direct;
 mod electing;
@@ -58,7 +57,6 @@ mod steer;
 mod stories;
 mod take_over;
 mod tasks;
-mod throttle;
 mod tokens;
 mod twin;
 mod versions;

@@ -149,8 +149,7 @@ impl Replica {
     }
 
     fn on_silence(&mut self, length: Duration, kind: Silence) {
-        let is_explained = self.presence.rush.causes_load(self.now);
-        if is_explained || length <= self.short_lease() || length > LONGEST_STALL {
+        if length <= self.short_lease() || length > LONGEST_STALL {
             return;
         }
         self.pace.stalls.last_stall = Some((self.now, Some(length)));
