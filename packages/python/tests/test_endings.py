@@ -23,6 +23,8 @@ class Work:
     def __init__(self, action):
         self.action, self.runs, self.kv, self.has_next_message = action, 0, None, False
         self.may_end = Future()
+        # A running future cannot be cancelled, as it would be with the task that awaits it.
+        self.may_end.set_running_or_notify_cancel()
 
     def is_first(self, arguments):
         self.has_next_message = getattr(arguments[0], "payload", None) == b"next"
