@@ -3,13 +3,17 @@
 use std::io;
 use std::os::fd::AsFd;
 use std::sync::Arc;
+use std::time::Duration;
 
+use host::interrupt::listen;
 use host::procfs;
 use raft_over_mqtt::presence::Name;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::UnixStream;
 use tokio::net::unix::UCred;
+use tokio::signal::unix::SignalKind;
 use tokio::sync::mpsc;
+use tokio::time::timeout;
 
 use super::child::{self, Change, Setup};
 use super::definition::Definition;
@@ -24,8 +28,20 @@ use crate::settings::{self, Layer, Reader, places};
 /// The longest line of a node, in bytes.
 const LONGEST_LINE: u64 = 1 << 20;
 
-/// Returns when the node has closed the connection and the service has ended.
+/// How long to wait for the request, which a node sends as soon as it has connected.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Runs a service until the node closes the connection or SIGTERM arrives, and returns once it has ended.
 pub async fn launch() -> Result<(), Failure> {
+    let served = serve().await;
+    // Exiting would not close the connection: systemd keeps a copy while a restart of this unit is queued. That
+    // restart may be waiting for the node to stop, which in turn waits for the connection to close.
+    let _ = rustix::net::shutdown(io::stdin(), rustix::net::Shutdown::Both);
+    served
+}
+
+async fn serve() -> Result<(), Failure> {
+    let mut terminate = listen(SignalKind::terminate())?;
     let broken = |error: io::Error| {
         Failure::usage(format!("stdin is not the connection of a node: {error}"))
     };
@@ -35,11 +51,20 @@ pub async fn launch() -> Result<(), Failure> {
     let mut reader = BufReader::new(reader);
     let mut next_line = async || {
         let mut line = String::new();
-        let _ = (&mut reader).take(LONGEST_LINE).read_line(&mut line).await;
-        line
+        let mut limited = (&mut reader).take(LONGEST_LINE);
+        tokio::select! {
+            _ = limited.read_line(&mut line) => line,
+            _ = terminate.recv() => String::new(),
+        }
     };
-    let request: Request =
-        serde_json::from_str(&next_line().await).map_err(|error| broken(error.into()))?;
+    let first = timeout(REQUEST_TIMEOUT, next_line())
+        .await
+        .unwrap_or_default();
+    if first.is_empty() || serde_json::from_str::<Notice>(&first).is_ok() {
+        // systemd has restarted this unit with a used connection. The node opens a new one.
+        return Ok(());
+    }
+    let request: Request = serde_json::from_str(&first).map_err(|error| broken(error.into()))?;
     if request.examines {
         let report = match define(&request, peer) {
             Ok((service, setup)) => child::examine(&service, &setup).await,

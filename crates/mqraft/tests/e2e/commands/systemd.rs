@@ -241,3 +241,26 @@ fn logs_are_json_where_a_flag_the_environment_or_the_file_says_so() {
     let log = Answer::of(overridden, &bench).expect_exit(6).stderr;
     log.assert_contains("INFO gw-1: starting mqraft");
 }
+
+/// During a restart, systemd holds the launcher's end of the connection open, and passes it to the next launcher.
+#[test]
+fn a_launcher_closes_a_connection_that_systemd_holds_open() {
+    use std::io::{Read, Write};
+    use std::os::fd::OwnedFd;
+    use std::os::unix::net::UnixStream;
+
+    let bench = Bench::without_broker();
+    let (mut node, held) = UnixStream::pair().expect("sockets");
+    let launch = || {
+        let stdin = OwnedFd::from(held.try_clone().expect("a copy"));
+        Answer::of_process(Process::start_with(bench.command("__launch"), |it| {
+            it.stdin(stdin)
+        }))
+    };
+    writeln!(node, r#"{{"service":"no such service","examines":true}}"#).expect("a request");
+    launch().expect_exit(0);
+    node.set_nonblocking(true).expect("a socket");
+    node.read_to_end(&mut Vec::new())
+        .expect("the end of the stream");
+    launch().expect_exit(0);
+}
