@@ -107,6 +107,7 @@ fn without_roots_links(path: &Path) -> PathBuf {
 
 fn parse(text: &str) -> Result<Contents, String> {
     let mut contents = Contents::default();
+    let text = text.replace("\r\n", "\n").replace('\r', "\n");
     let lines = (1..).zip(text.lines().map(str::trim));
     for (number, line) in
         lines.filter(|(_, line)| !line.is_empty() && !line.starts_with(['#', ';']))
@@ -160,6 +161,15 @@ fn assignment(line: &str) -> Result<(String, String), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn any_line_end_separates_variables() {
+        for end in ["\n", "\r\n", "\r"] {
+            let text = ["# a remark", "A=1", "B=2", ""].join(end);
+            assert_eq!(parse(&text).unwrap().variables.len(), 2, "{end:?}");
+            assert!(parse(&(text + "C")).unwrap_err().starts_with("line 4: "));
+        }
+    }
 
     #[test]
     fn values_are_taken_literally() {

@@ -53,7 +53,7 @@ impl KeyFile {
     /// # Errors
     /// Fails if the text is not a valid key file.
     pub fn parse(text: &str) -> std::result::Result<KeyFile, KeyFileError> {
-        let lines = input::value(text).lines().map(input::value);
+        let lines = input::value(text).split(['\r', '\n']).map(input::value);
         let (comments, lines): (Vec<&str>, Vec<&str>) = lines
             .filter(|line| !line.is_empty())
             .partition(|line| line.starts_with('#'));

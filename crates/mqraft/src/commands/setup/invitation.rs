@@ -194,7 +194,7 @@ impl Invitation {
             }
             // The last line may have been wrapped too.
             let from = text.len().saturating_sub(end.len());
-            text += &letters(&line);
+            text += &letters(without_escapes(&line).as_bytes());
             if let Some(at) = text[from..].find(&end) {
                 text.truncate(from + at);
                 break;
@@ -301,6 +301,15 @@ fn certificates(pem: &str) -> Vec<String> {
         .collect()
 }
 
+/// Removes white space that JSON, HTML or a URL spells with letters and digits, and the zero bytes of UTF-16.
+fn without_escapes(line: &[u8]) -> String {
+    let escapes = "\0 \\n \\r \\t \\u000a \\u000d %0a %0d %20 &#10; &#13; &#xa; &nbsp; &gt; <br";
+    let line = String::from_utf8_lossy(line).to_ascii_lowercase();
+    escapes
+        .split(' ')
+        .fold(line, |line, escape| line.replace(escape, ""))
+}
+
 /// The letters and digits, in upper case.
 fn letters(text: &[u8]) -> String {
     let kept = text.iter().filter(|byte| byte.is_ascii_alphanumeric());
@@ -352,6 +361,10 @@ mod tests {
             // A first attempt at pasting was cut short.
             format!("{}\n{text}", &text[..80]),
             one_line,
+            json!({ "invitation": text }).to_string(),
+            json!({ "stdout": json!(text.replace('\n', "\r\n")).to_string() }).to_string(),
+            text.replace('\n', "<br/>"),
+            text.replace('\n', "%0A").replace(' ', "%20"),
         ] {
             assert_eq!(read(&pasted), Ok(example()), "{pasted}");
         }

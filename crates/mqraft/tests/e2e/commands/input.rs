@@ -26,6 +26,7 @@ fn saved(text: &str) -> Vec<(&'static str, Vec<u8>)> {
         ("UTF-16, as PowerShell writes it", utf16(u16::to_le_bytes)),
         ("UTF-16, the other way round", utf16(u16::to_be_bytes)),
         ("line ends of Windows", text.replace('\n', "\r\n").into()),
+        ("bare CR line ends", text.replace('\n', "\r").into()),
         ("no line end", text.trim_end_matches('\n').into()),
         ("empty lines after it", format!("{text}\n\r\n").into()),
     ]
