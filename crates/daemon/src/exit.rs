@@ -3,6 +3,7 @@
 use std::process::ExitCode;
 use std::sync::{Arc, OnceLock};
 
+use raft_over_mqtt::__private::input::InputError;
 use raft_over_mqtt::error::DisconnectReason;
 use raft_over_mqtt::{Error, ErrorKind};
 
@@ -180,20 +181,35 @@ impl From<Arc<Error>> for Failure {
 
 impl From<&Error> for Failure {
     fn from(error: &Error) -> Failure {
-        let refused = match error {
-            Error::Connect(reason) => matches!(
-                reason.kind(),
-                DisconnectReason::NotAuthorised | DisconnectReason::BadCredentials
-            ),
-            _ => false,
+        let hint = match error {
+            Error::Connect(reason) => password_hint(reason),
+            _ => String::new(),
         };
-        let hint = HINT.get().filter(|_| refused);
-        let hint = hint.map_or(String::new(), |hint| format!("; {hint}"));
         Failure {
             guesses: error.guesses(),
             ..Failure::new(exit_of(error), format!("{error}{hint}"))
         }
     }
+}
+
+impl From<InputError> for Failure {
+    fn from(error: InputError) -> Failure {
+        let exit = match error {
+            InputError::Unreadable { .. } => Exit::Disk,
+            _ => Exit::Usage,
+        };
+        Failure::new(exit, error.to_string())
+    }
+}
+
+/// Returns a clause about a likely mistake in the password if the broker has refused the login, or else an empty string.
+pub fn password_hint(reason: &DisconnectReason) -> String {
+    let is_refused = matches!(
+        reason.kind(),
+        DisconnectReason::NotAuthorised | DisconnectReason::BadCredentials
+    );
+    let hint = HINT.get().filter(|_| is_refused);
+    hint.map_or(String::new(), |hint| format!("; {hint}"))
 }
 
 /// A possible mistake in the password that this process was given.

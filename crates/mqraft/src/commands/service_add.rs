@@ -212,8 +212,12 @@ impl AddArgs {
         if let Some(dir) = self.value("sync-dir") {
             remedy = format!("chown -R {user}: {} && {remedy}", for_shell(dir));
         }
+        let placeholder = match self.likely_user() {
+            Some(_) => "",
+            None => " (NAME is the account for the program, which `useradd --system NAME` creates)",
+        };
         self.lacks_user().then(|| format!(
-            "note: without `user`, the program shares the node's account, so it may be unable to write your files, and can read the cluster key and the broker's login; to prevent that: {remedy}"
+            "note: without `user`, the program shares the node's account, so it may be unable to write your files, and can read the cluster key and the broker's login; to prevent that{placeholder}: {remedy}"
         ))
     }
 

@@ -2,7 +2,9 @@
 
 use std::path::{Path, PathBuf};
 
+use host::escape::for_shell;
 use host::process::program::may;
+use host::process::user::own_account;
 use raft_over_mqtt::service::SyncSettings;
 use rustix::fs::Access;
 use service::files::{MAX_SYNCED_ENTRIES, OWN_FOLDER};
@@ -17,8 +19,13 @@ pub(super) fn fault(settings: &SyncSettings, is_made: bool) -> Option<String> {
     let existing = dir.ancestors().find(|it| it.symlink_metadata().is_ok())?;
     let needs = |what, path: &Path, access| {
         let error = may(path, access).err()?;
+        let (user, quoted) = (for_shell(&own_account()), for_shell(&dir.to_string_lossy()));
+        let remedy = match existing == dir {
+            true => format!("give it to that user with `chown -R {user}: {quoted}`"),
+            false => format!("create it with `install -d -o {user} {quoted}`"),
+        };
         Some(format!(
-            "the service's user cannot {what} {}: {error}; give it to that user with `chown -R`, or name another directory",
+            "the service's user cannot {what} {}: {error}; {remedy}, or name another directory",
             path.display()
         ))
     };

@@ -74,7 +74,7 @@ impl Words {
                 format!("the broker does not answer MQTT 5: each new process waits {} for it", ms(*waited)),
             )
             .or("--mqtt-version 3.1.1, for nodes and commands"),
-            Finding::NotConnected(reason) => said("connect", reason.to_string()),
+            Finding::NotConnected(reason) => said("connect", format!("{reason}{}", daemon::exit::password_hint(reason))),
             Finding::NotLoggedIn => said(
                 "user",
                 format!("not tried: logging in could end the session of a running {id}, and depose it as leader"),
