@@ -19,6 +19,7 @@
 #![cfg_attr(not(target_os = "linux"), allow(unused, unreachable_pub))]
 
 pub mod exit;
+pub mod hardware;
 #[cfg(feature = "http")]
 pub mod http;
 pub mod key_file;

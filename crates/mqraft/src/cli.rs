@@ -136,6 +136,8 @@ pub(crate) enum Command {
     #[cfg(target_os = "linux")]
     #[command(name = reexec::LAUNCH, hide = true)]
     Launch,
+    #[command(name = "__check-machine", hide = true)]
+    CheckMachine,
     #[cfg(feature = "demo")]
     #[command(name = bench::OBSERVERS, hide = true)]
     Observers(bench::Observers),
@@ -241,6 +243,7 @@ impl Command {
             Command::Lock(args) => return args.run(context.config).await,
             #[cfg(target_os = "linux")]
             Command::Launch => daemon::service::config::launch().await,
+            Command::CheckMachine => daemon::hardware::check_as_root(),
             #[cfg(target_os = "linux")]
             Command::Watchdog(_)
             | Command::Exec(_)

@@ -56,6 +56,9 @@ impl Context {
 
     /// Connects to the cluster that the merged settings name. [`Context::finish`] closes the client.
     pub(crate) async fn connect(&self, layer: &Layer) -> Result<Client, Failure> {
+        if let Err(foreign) = daemon::hardware::check(layer.file.as_deref()) {
+            tracing::error!("{}", foreign.message);
+        }
         let connection = Connection::resolve(layer)?;
         let client = connection.client(connection.timeout).await?;
         self.connected.get_or_init(|| Connected {

@@ -208,7 +208,11 @@ pub fn read_password(path: &Path) -> Result<String, InputError> {
     Ok(text.trim_end_matches(['\r', '\n']).to_owned())
 }
 
-fn read(path: &Path) -> Result<Vec<u8>, InputError> {
+/// A file's bytes.
+///
+/// # Errors
+/// Fails if the file is unreadable, or longer than [`MAX_FILE`].
+pub fn read(path: &Path) -> Result<Vec<u8>, InputError> {
     let unreadable = |source| InputError::Unreadable {
         path: path.to_owned(),
         source,

@@ -41,3 +41,8 @@ pub fn warn(node: &crate::RaftNode, line: &str) {
 pub fn fail_consumer(node: &crate::RaftNode, name: &str) {
     node.on_work_failed(Some(name));
 }
+
+/// Returns whether a data directory holds a formed cluster. This blocks.
+pub fn holds_cluster(data_dir: &std::path::Path) -> bool {
+    crate::files::archive::peek(data_dir).is_some()
+}

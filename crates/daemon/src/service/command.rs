@@ -87,6 +87,7 @@ impl RunArgs {
         let flags = flags.layer();
         self.has_own_password = flags.password_file.is_some();
         let layer = crate::settings::read(flags, config, reader)?;
+        crate::hardware::check(layer.file.as_deref())?;
         if is_node && orphaned.is_none() && !layer.services.is_empty() {
             tracing::warn!(
                 "the sections [service.NAME] of the configuration are ignored: `mqraft node` runs them"
@@ -179,6 +180,7 @@ impl LockArgs {
     /// The exit code is the program's.
     pub async fn run(self, config: Option<PathBuf>) -> Result<ExitCode, Failure> {
         let layer = crate::settings::read(self.connection.layer(), config, Reader::Client)?;
+        crate::hardware::check(layer.file.as_deref())?;
         let connection = Connection::resolve(&layer)?;
         let settings = Settings {
             claim: Wanted::Lock {

@@ -58,6 +58,19 @@ impl Layer {
     }
 }
 
+/// Returns the user name and password in the environment, and the names of the other settings' variables that are set.
+pub fn login_from_env() -> (Layer, Vec<String>) {
+    let login = Layer {
+        username: variable("USERNAME"),
+        password: verbatim("PASSWORD"),
+        password_file: variable("PASSWORD_FILE").map(PathBuf::from),
+        ..Layer::default()
+    };
+    let used = ["USERNAME", "PASSWORD", "PASSWORD_FILE"];
+    let others = variables().filter(|name| !used.contains(name) && variable(name).is_some());
+    (login, others.map(|name| format!("MQRAFT_{name}")).collect())
+}
+
 /// The variables of all settings without `MQRAFT_`, aliases included.
 fn variables<'a>() -> impl Iterator<Item = &'a str> {
     let settings = SETTINGS.iter().flat_map(|setting| &setting.variables);

@@ -31,7 +31,7 @@ pub use broker::mqtt;
 pub use broker::read_key_file;
 pub use duration::Span;
 pub use environment::broker_variables;
-pub use environment::{cert_key, client_variables, setting_variables};
+pub use environment::{cert_key, client_variables, login_from_env, setting_variables};
 pub use flags::BrokerArgs;
 #[cfg(feature = "http")]
 pub use flags::UiFlags;
@@ -85,6 +85,9 @@ pub fn read(mut flags: Layer, config: Option<PathBuf>, reader: Reader) -> Result
         None => File::read_default(&places::config_files(), reader == Reader::Node)?,
     };
     log::use_format(file.layer.log_format);
+    if reader == Reader::Node {
+        crate::hardware::check(file.layer.file.as_deref())?;
+    }
     environment::warn_of_unknown_variables();
     file.warn_of_doubtful_tags(&given);
     Ok(given.over(file.layer).tidied().with_usual_key())

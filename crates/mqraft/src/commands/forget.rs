@@ -8,6 +8,10 @@ use serde_json::json;
 use super::question::require_yes;
 use crate::context::Context;
 use crate::output;
+use crate::status::report::fitted;
+
+/// The remedy for a site in which every machine waits to join another.
+pub(super) const NO_FOUNDER: &str = "Machines from `mqraft join` create no cluster. If no others are left and all data directories are lost, run `mqraft setup --start-anew` on one of them.";
 
 /// Clears the broker's retained messages of a cluster or a node that is gone for good. It refuses while that is running.
 #[derive(Args)]
@@ -33,7 +37,13 @@ impl Forget {
         client.forget(node).await?;
         output::answer(
             context.format,
-            || format!("the broker has forgotten {}", node.unwrap_or("the cluster")),
+            || match node {
+                Some(node) => format!("the broker has forgotten {node}"),
+                None => format!(
+                    "the broker has forgotten the cluster\n{}",
+                    fitted(NO_FOUNDER)
+                ),
+            },
             || json!({ "node": node }),
         )
     }

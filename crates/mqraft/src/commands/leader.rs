@@ -102,6 +102,7 @@ pub(crate) struct IsLeader {
 impl IsLeader {
     pub(crate) async fn run(self, context: &Context) -> Result<(), Failure> {
         let layer = context.settings(self.connection.layer(), Reader::Client)?;
+        daemon::hardware::check(layer.file.as_deref())?;
         let node = self.node.or(layer.id.clone()).ok_or_else(|| {
             Failure::usage("NODE is required, unless MQRAFT_ID or `id` in the file names the node")
         })?;

@@ -7,7 +7,7 @@ use daemon::exit::Failure;
 use daemon::node::{Running, reads_files};
 use daemon::service::config::Services;
 use daemon::settings::{NodeFlags, NodeSettings, Reader};
-use daemon::systemd;
+use daemon::{hardware, systemd};
 use host::interrupt::{Terminal, listen, watch_stdin};
 use raft_over_mqtt::admin::LegacyStatus;
 use raft_over_mqtt::{RaftNode, Status};
@@ -43,6 +43,9 @@ impl NodeArgs {
         let mut ending = Ending::new(self.until_stdin_closes, reloads)?;
         let cluster = settings.connection.cluster.clone();
         let running = Running::start(settings, witness).await?;
+        if let (Some(config), Some(data)) = (&layer.file, &layer.data_dir) {
+            hardware::copy_record(config, &data.join(hardware::IN_DATA_DIR));
+        }
         #[cfg(feature = "demo")]
         if self.forward_readings {
             tokio::spawn(super::demo::sensor::forward(running.node.clone()));

@@ -37,15 +37,19 @@ pub(super) struct Applied {
 
 impl ConfigFile {
     pub(super) fn open(context: &Context) -> Result<ConfigFile, Failure> {
-        let path = settings::config_path(context.config.clone())?;
+        ConfigFile::at(settings::config_path(context.config.clone())?)
+    }
+
+    pub(super) fn at(path: PathBuf) -> Result<ConfigFile, Failure> {
         let open = || {
             let real = path.canonicalize()?;
             let lock = File::open(real.parent().unwrap_or(&real))?;
             lock.lock()?;
             File::options().write(true).open(&real)?;
-            io::Result::Ok((fs::read(&real)?, real, lock))
+            io::Result::Ok((real, lock))
         };
-        let (bytes, real, directory) = open().map_err(cannot("write", &path))?;
+        let (real, directory) = open().map_err(cannot("write", &path))?;
+        let bytes = input::read(&real)?;
         let text = input::text(&bytes)
             .map_err(|why| Failure::usage(format!("{}: {why}", path.display())))?;
         Ok(ConfigFile {

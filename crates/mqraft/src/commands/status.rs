@@ -55,6 +55,7 @@ impl Status {
             || {
                 services_part(listed.as_ref(), &facts.other_key, is_formed)
                     + &consumers_part(&facts)
+                    + &founder_part(&facts, is_formed)
                     + &set_aside_part(&facts)
                     + &direct::line(&client, &statuses)
                     + &lease_part(settings, &facts)
@@ -98,6 +99,15 @@ fn services_part(
         Some((listed, drained)) => service_table::table(&listed, &drained, other_key) + "\n\n",
         None if is_formed => "services: unknown without a leader and a majority\n\n".to_owned(),
         None => String::new(),
+    }
+}
+
+/// Names the way out if all nodes wait for another to create the cluster.
+fn founder_part(facts: &ClusterFacts, is_formed: bool) -> String {
+    match !is_formed && !facts.not_formed.is_empty() && facts.not_formed.values().all(Vec::is_empty)
+    {
+        true => report::fitted(super::forget::NO_FOUNDER) + "\n\n",
+        false => String::new(),
     }
 }
 

@@ -1,11 +1,11 @@
 //! The cluster key that a machine keeps, copies or creates. Only the first machine creates one.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 
 use daemon::exit::{Exit, Failure};
 use daemon::settings::places::CLUSTER_KEY;
 use daemon::settings::{Layer, read_key_file};
+use raft_over_mqtt::__private::input;
 
 use super::paths::cannot;
 use crate::secret_file;
@@ -44,7 +44,7 @@ impl Key {
         let is_there = |given: &PathBuf| {
             let is_same =
                 matches!((given.canonicalize(), path.canonicalize()), (Ok(a), Ok(b)) if a == b);
-            is_same || matches!((fs::read(given), fs::read(&path)), (Ok(a), Ok(b)) if a == b)
+            is_same || matches!((input::read(given), input::read(&path)), (Ok(a), Ok(b)) if a == b)
         };
         match given {
             None if !path.exists() => {

@@ -68,7 +68,7 @@ pub(super) fn text(layer: &Layer, config: &Path, key: &Key) -> Result<String, Fa
     file.set("data-dir", path(&layer.data_dir)?);
     match layer.expect {
         _ if layer.join == Some(true) => {
-            file.part("Joins the cluster of the first machine, and never forms one, not even with a new disk while the others are off.");
+            file.part(super::ABOUT_JOIN);
             file.set("join", Some("true".to_owned()));
         }
         _ if layer.auto == Some(true) => {

@@ -16,7 +16,7 @@ use super::cluster_key::Key;
 use super::config_file;
 use super::paths::cannot;
 use super::section::SectionArgs;
-use super::service::{self, Copied};
+use super::service::Copied;
 use crate::secret_file;
 
 /// Files that are about to be written.
@@ -42,6 +42,7 @@ impl Files {
     pub(crate) fn plan(
         dir: &Path,
         layer: &mut Layer,
+        has_unit: bool,
         needs_copy: fn(&Path) -> bool,
     ) -> Result<Files, Failure> {
         // The configuration names files, and other users may read it.
@@ -52,10 +53,11 @@ impl Files {
         {
             return Err(Failure::usage(input::InputError::Content.to_string()));
         }
-        let copies = match service::reads(&dir.join(CONFIG)) {
+        let mut copies = match has_unit {
             true => Copied::find(layer, dir, needs_copy)?,
             false => Vec::new(),
         };
+        copies.extend(Copied::of_password(dir, layer)?);
         Ok(Files {
             dir: dir.to_owned(),
             key: Key::find(dir, layer)?,
@@ -81,8 +83,7 @@ impl Files {
     /// Checks the configuration, and writes all files.
     pub(crate) fn write(&self, layer: &Layer, section: &SectionArgs) -> Result<(), Failure> {
         let config = self.dir.join(CONFIG);
-        let text = config_file::text(layer, &config, &self.key)? + &section.text()?;
-        self.check(&text)?;
+        let text = self.check(layer, section)?;
         fs::create_dir_all(&self.dir).map_err(cannot("make", &self.dir))?;
         self.key.write()?;
         self.copies.iter().try_for_each(Copied::write)?;
@@ -93,17 +94,20 @@ impl Files {
         secret_file::create(&config, text.as_bytes(), mode).map_err(cannot("write", &config))
     }
 
-    /// Reads the configuration as a node does.
-    fn check(&self, text: &str) -> Result<(), Failure> {
-        let layer = Layer::from_toml(text)
+    /// Returns the configuration's text, after reading it as a node does.
+    pub(crate) fn check(&self, layer: &Layer, section: &SectionArgs) -> Result<String, Failure> {
+        let text =
+            config_file::text(layer, &self.dir.join(CONFIG), &self.key)? + &section.text()?;
+        let layer = Layer::from_toml(&text)
             .map_err(|why| Failure::usage(format!("the configuration: {why}")))?;
         for section in &layer.services {
             Definition::of(section, &self.dir, &layer)
                 .map_err(|why| Failure::usage(format!("the configuration, {why}")))?;
         }
-        Ok(NodeSettings::resolve(self.preview(layer))?
+        NodeSettings::resolve(self.preview(layer))?
             .builder
-            .verify()?)
+            .verify()?;
+        Ok(text)
     }
 
     /// A line for the key and for each copy.

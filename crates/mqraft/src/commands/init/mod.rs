@@ -32,6 +32,9 @@ use paths::for_shell;
 use section::SectionArgs;
 use service::how_to_start;
 
+/// The comment above `join` in a configuration.
+pub(super) const ABOUT_JOIN: &str = "Joins the cluster of the first machine, and never forms one, not even with a new disk while the others are off.";
+
 /// Writes a commented configuration file and a cluster key, and prints the command for the next machine. Without
 /// --broker, it asks questions on the terminal about the broker, a service and the settings of a pair.
 #[derive(Args)]
@@ -78,7 +81,12 @@ fn write_all(
         offers::complete(&mut layer)?;
     }
     pair::check(&layer)?;
-    let files = Files::plan(&dir, &mut layer, service::is_in_home)?;
+    let files = Files::plan(
+        &dir,
+        &mut layer,
+        service::reads(&config),
+        service::is_in_home,
+    )?;
     files.write(&layer, &section)?;
     let key = &files.key;
     let is_known = has_secret_url(&layer)
@@ -103,6 +111,12 @@ fn write_all(
             lines.extend(offers::told(&layer, asks));
             lines.extend(files.told());
             lines.extend(doubt.as_ref().map(|doubt| format!("warning: {doubt}")));
+            let (login, _) = daemon::settings::login_from_env();
+            if layer.password_file.is_none()
+                && (login.password.is_some() || login.password_file.is_some())
+            {
+                lines.push("warning: the password in the environment is not saved: set `password-file` in the configuration, or give the node MQRAFT_PASSWORD too".to_owned());
+            }
             lines.push(start);
             lines.push(format!(
                 "\nOn the next machine{}:\n  {next}",

@@ -17,6 +17,8 @@ const HOMES: [&str; 3] = ["/root", "/home", "/run/user"];
 /// The file for the authority that an invitation holds.
 const AUTHORITY: &str = "broker-ca.pem";
 
+const PASSWORD_VARIABLE: &str = "MQRAFT_PASSWORD";
+
 /// Whether the service is installed, and reads this configuration.
 pub(crate) fn reads(config: &Path) -> bool {
     let units = ["/etc/systemd/system", "/usr/lib/systemd/system"];
@@ -80,7 +82,7 @@ fn files(layer: &mut Layer) -> impl Iterator<Item = &mut PathBuf> {
 
 /// A file, and its copy beside the configuration.
 pub(crate) struct Copied {
-    /// A path, or the PEM text of an invitation.
+    /// A path, the PEM text of an invitation, or [`PASSWORD_VARIABLE`].
     from: PathBuf,
     to: PathBuf,
     bytes: Vec<u8>,
@@ -99,7 +101,7 @@ impl Copied {
             if !needs_copy(&from) {
                 continue;
             }
-            let bytes = fs::read(&from).map_err(cannot("read", &from))?;
+            let bytes = input::read(&from)?;
             let to = dir.join(from.file_name().unwrap_or_default());
             file.clone_from(&to);
             let is_ours = [CLUSTER_KEY, CONFIG].iter().any(|name| to.ends_with(name));
@@ -140,8 +142,32 @@ impl Copied {
         })
     }
 
+    /// Plans a file in `dir` for a password from the environment, which the node will not inherit.
+    pub(super) fn of_password(dir: &Path, layer: &mut Layer) -> Result<Option<Copied>, Failure> {
+        let Some(password) = layer.password.take_if(|_| layer.password_file.is_none()) else {
+            return Ok(None);
+        };
+        let (from, to) = (PASSWORD_VARIABLE.into(), dir.join("password"));
+        if input::read_password(&to).is_ok_and(|there| there != password) {
+            return Err(Failure::usage(format!(
+                "{} holds another password than {PASSWORD_VARIABLE}: move it away, or use it with --password-file",
+                to.display()
+            )));
+        }
+        let bytes = input::read(&to).unwrap_or(password.into_bytes());
+        layer.password_file = Some(to.clone());
+        Ok(Some(Copied { from, to, bytes }))
+    }
+
     /// Has `layer` name the file again that the copy is made of.
     pub(super) fn name_source(&self, layer: &mut Layer) {
+        if self.from == Path::new(PASSWORD_VARIABLE) {
+            if !self.to.exists() {
+                layer.password_file = None;
+                layer.password = String::from_utf8(self.bytes.clone()).ok();
+            }
+            return;
+        }
         for file in files(layer).filter(|file| **file == self.to) {
             file.clone_from(&self.from);
         }

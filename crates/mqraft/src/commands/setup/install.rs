@@ -40,24 +40,24 @@ pub(super) fn has_systemd() -> bool {
     Path::new("/run/systemd/system").exists()
 }
 
-/// Installs if the flag or the person says so. The flag also upgrades an earlier installation.
+/// Returns whether the flag or the person asks for [`install`]. The flag also upgrades an earlier installation.
 pub(super) fn offer(
     has_flag: bool,
     may_ask: bool,
     transcript: &mut Transcript,
-) -> Result<(), Failure> {
+) -> Result<bool, Failure> {
     if !has_systemd() {
         return match has_flag {
             true => Err(Failure::usage(
                 "--install needs systemd: leave it out, and start the node yourself",
             )),
-            false => Ok(()),
+            false => Ok(false),
         };
     }
     let is_ours = fs::read_to_string(format!("{UNIT_DIR}/mqraft.service"))
         .is_ok_and(|it| it.starts_with(MARK));
     if service::reads(&places::machines_config()) && !(has_flag && is_ours) {
-        return Ok(());
+        return Ok(false);
     }
     let program = std::env::current_exe().map_err(cannot("find", Path::new("mqraft")))?;
     let remedy = match places::is_root() {
@@ -77,18 +77,17 @@ pub(super) fn offer(
     } else if has_flag
         || may_ask && places::is_root() && io::stdin().is_terminal() && confirm(&question)?
     {
-        install(&program)?;
-        transcript.say(format!(
-            "installed the program, the user mqraft, and units in {UNIT_DIR}"
-        ))
+        Ok(true)
     } else {
         transcript.say(format!(
             "warning: the node will not start at boot: for that, {remedy}"
-        ))
+        ))?;
+        Ok(false)
     }
 }
 
-fn install(program: &Path) -> Result<(), Failure> {
+pub(super) fn install(transcript: &mut Transcript) -> Result<(), Failure> {
+    let program = &std::env::current_exe().map_err(cannot("find", Path::new("mqraft")))?;
     let step = |line: &[&str]| {
         run(line).map_err(|why| Failure::new(Exit::Disk, format!("cannot install mqraft: {why}")))
     };
@@ -117,7 +116,9 @@ fn install(program: &Path) -> Result<(), Failure> {
     if is_changed {
         step(&["systemctl", "try-restart", "mqraft", "mqraft-witness"])?;
     }
-    Ok(())
+    transcript.say(format!(
+        "installed the program, the user mqraft, and units in {UNIT_DIR}"
+    ))
 }
 
 /// Replaces a file atomically, and returns whether it differed.

@@ -5,22 +5,26 @@ use std::path::Path;
 
 use clap::Args;
 use daemon::exit::{Exit, Failure};
-use daemon::settings::{self, Layer};
+use daemon::settings::{self, Layer, places};
 use raft_over_mqtt::doctor::Finding;
 use raft_over_mqtt::error::DisconnectReason::{ConnectTimeout, Unreachable};
 
 use super::broker::{self, Examined};
 use super::invitation::{Invitation, Login, Tiebreaker};
-use super::machine::Machine;
+use super::machine::{Machine, must_have_free_port};
 use super::transcript::Transcript;
 use super::{SharedArgs, membership, recommended};
 use crate::commands::init;
+use crate::commands::init::files::Files;
 use crate::commands::init::section::SectionArgs;
 use crate::commands::init::service::Copied;
 use crate::context::Context;
 use crate::status::statuses::ask_all;
 
 const NO_NODE: &str = "no node of the cluster is running: this one will wait for them";
+
+/// A folder that is never created. A clone is checked against it, so that its old files play no part.
+const UNUSED: &str = ".unused";
 
 /// Adds this machine to a cluster, or replaces a dead one: reads an invitation from the terminal or stdin, writes the
 /// settings, starts the node, and waits until it votes.
@@ -42,13 +46,19 @@ impl Join {
             yes,
             install,
         } = self.shared;
-        let flags = flags.layer().tidied();
         let mut transcript = Transcript::new(context.format);
-        if dir.is_none() {
-            super::install::offer(install, !yes, &mut transcript)?;
-        }
-        let machine = Machine::find(dir, self.witness)?;
-        let existing = machine.existing(&flags, &section)?;
+        let flags = super::with_login(flags.layer(), &mut transcript)?;
+        let installs = dir.is_none() && super::install::offer(install, !yes, &mut transcript)?;
+        let mut machine = Machine::find(dir, self.witness, installs)?;
+        let original = machine.original(&flags);
+        let existing = if original.is_some() {
+            transcript
+                .say("this disk is a clone: joining sets its configuration and data aside")?;
+            machine.treat_as_new(self.witness);
+            None
+        } else {
+            machine.existing(&flags, &section)?
+        };
         let invitation = read_invitation()?;
         let (layer, has_one_session) = match existing {
             Some(layer) => {
@@ -58,8 +68,15 @@ impl Join {
                 (layer, has_one_session)
             }
             None => {
-                let examined =
-                    configure(&machine, flags, &section, &invitation, &mut transcript).await?;
+                let examined = configure(
+                    &machine,
+                    flags,
+                    &section,
+                    &invitation,
+                    original.as_ref(),
+                    &mut transcript,
+                )
+                .await?;
                 let has_one_session = examined.has(|it| matches!(it, Finding::OneSession));
                 (settings::read_file(&machine.config)?, has_one_session)
             }
@@ -113,25 +130,31 @@ fn must_be_member(
     }
 }
 
-/// Checks that this machine can join, and writes its settings.
+/// Checks that this machine can join, and writes its settings. A clone of `original` is reset in between.
 async fn configure(
     machine: &Machine,
-    flags: Layer,
+    mut flags: Layer,
     section: &SectionArgs,
     invitation: &Invitation,
+    original: Option<&Layer>,
     transcript: &mut Transcript,
 ) -> Result<Examined, Failure> {
     let has_own_broker = flags.broker.is_some();
+    if let Some(original) = original {
+        flags.data_dir = flags.data_dir.or(original.data_dir.clone());
+        if flags.id.is_none() && original.id == Some(places::host_name()) {
+            return Err(Failure::new(
+                Exit::Stopped,
+                "this clone has the name of its original, and would replace it: give it another host name, or add --id NAME",
+            ));
+        }
+    }
     let mut layer = merge(flags, invitation, machine.is_witness())?;
     if layer.has_loopback_broker() && !has_own_broker {
         transcript.say("warning: the invitation names the broker by a loopback address, which leads to this machine: if the broker runs on the inviting machine, add --broker with that machine's address")?;
     }
-    let mut files = machine.plan(&mut layer)?;
-    if let (None, Some(pem)) = (&layer.ca, invitation.authority()?) {
-        files
-            .copies
-            .push(Copied::of_authority(pem, &machine.dir, &mut layer)?);
-    }
+    let unplanned = layer.clone();
+    let mut files = plan(machine, invitation, &mut layer, original.is_some())?;
     let is_same_login = invitation.login.is_some() && Login::of(&layer) == invitation.login;
     let mut trial = Layer {
         // The verdict will show whether the tiebreaker works.
@@ -151,7 +174,7 @@ async fn configure(
     must_find_cluster(
         machine,
         &trial,
-        layer.data_dir.as_deref(),
+        layer.data_dir.as_deref().filter(|_| original.is_none()),
         machine.starts(&layer),
         transcript,
     )
@@ -163,11 +186,37 @@ async fn configure(
             "warning: this machine's link is too slow for a failover within {time}: set `failover = \"{needed}\"` on all machines"
         ))?;
     }
+    if let Some(original) = original {
+        files.check(&layer, section)?;
+        machine.stop().await?;
+        must_have_free_port(&layer)?;
+        layer = unplanned;
+        super::leave::reset(machine, original, &layer, transcript)?;
+        files = plan(machine, invitation, &mut layer, false)?;
+    }
     if machine.starts(&layer) {
         layer.proxy = broker::proxy_for_unit(&trial).await;
     }
     machine.write(&files, &layer, section, transcript)?;
     Ok(examined)
+}
+
+/// Plans the files, including the invitation's authority. A clone's plan only serves for the checks.
+fn plan(
+    machine: &Machine,
+    invitation: &Invitation,
+    layer: &mut Layer,
+    is_clone: bool,
+) -> Result<Files, Failure> {
+    let unused = machine.dir.join(UNUSED);
+    let (mut files, dir) = match is_clone {
+        true => (Files::plan(&unused, layer, false, |_| false)?, &unused),
+        false => (machine.plan(layer)?, &machine.dir),
+    };
+    if let (None, Some(pem)) = (&layer.ca, invitation.authority()?) {
+        files.copies.push(Copied::of_authority(pem, dir, layer)?);
+    }
+    Ok(files)
 }
 
 /// The invitation's settings, with this machine's flags over them.

@@ -46,7 +46,7 @@ impl Leave {
             .clone()
             .or_else(|| std::env::var_os("MQRAFT_CONFIG").map(PathBuf::from));
         let is_default = self.dir.is_none();
-        let machine = Machine::find(self.dir, false)?;
+        let machine = Machine::find(self.dir, false, false)?;
         if named
             .is_some_and(|file| std::path::absolute(file).ok().as_ref() != Some(&machine.config))
         {
@@ -84,7 +84,12 @@ impl Leave {
             },
             false => Layer::default(),
         };
-        let departure = match is_set_up && !self.force {
+        // A clone would remove its original from the cluster.
+        let is_clone = machine.original(&layer).is_some();
+        if is_clone {
+            transcript.say("this disk was set up on another machine, which stays a member")?;
+        }
+        let departure = match is_set_up && !self.force && !is_clone {
             true => Some(Departure::plan(&layer).await.map_err(|mut failure| {
                 failure.message += &format!(
                     "\nNothing was changed. To reset this machine anyway, run `{} --force`",
@@ -110,24 +115,39 @@ impl Leave {
             }
             None => machine.stop().await?,
         }
-        let mut folders = Vec::new();
-        let data = data_dir(&layer);
-        for (dir, files) in [
-            (&data, data_files(&data)?),
-            (&machine.dir, config_files(&machine, &layer)),
-        ] {
-            if let Some(folder) = set_aside(dir, &files)? {
-                transcript.say(format!(
-                    "moved the files of {} to {}",
-                    dir.display(),
-                    folder.display()
-                ))?;
-                folders.push(folder);
-            }
-        }
+        let folders = reset(&machine, &layer, &Layer::default(), &mut transcript)?;
         transcript.say("this machine is ready for `mqraft setup` or `mqraft join`")?;
         transcript.finish(json!({ "set_aside": folders }))
     }
+}
+
+/// Sets the data and the configuration aside, except for files that `next` names. Returns the new folders.
+pub(super) fn reset(
+    machine: &Machine,
+    layer: &Layer,
+    next: &Layer,
+    transcript: &mut Transcript,
+) -> Result<Vec<PathBuf>, Failure> {
+    let mut config = config_files(machine, layer);
+    for needed in named_files(next)
+        .into_iter()
+        .filter_map(|(_, file)| file.as_ref())
+    {
+        config.retain(|file| file.canonicalize().ok() != needed.canonicalize().ok());
+    }
+    let mut folders = Vec::new();
+    let data = data_dir(layer);
+    for (dir, files) in [(&data, data_files(&data)?), (&machine.dir, config)] {
+        if let Some(folder) = set_aside(dir, &files)? {
+            transcript.say(format!(
+                "moved the files of {} to {}",
+                dir.display(),
+                folder.display()
+            ))?;
+            folders.push(folder);
+        }
+    }
+    Ok(folders)
 }
 
 /// The cluster's side of leaving.
@@ -249,12 +269,16 @@ fn data_files(dir: &Path) -> Result<Vec<PathBuf>, Failure> {
     Ok(names.iter().map(|name| dir.join(name)).collect())
 }
 
-/// The configuration comes last, so that an interrupted command can be repeated.
+/// The configuration and its hardware record come last, so that an interrupted command can be repeated.
 fn config_files(machine: &Machine, layer: &Layer) -> Vec<PathBuf> {
     let named = named_files(layer)
         .into_iter()
         .filter_map(|(_, file)| file.clone());
-    let all = named.chain([machine.dir.join(CLUSTER_KEY), machine.config.clone()]);
+    let all = named.chain([
+        machine.dir.join(CLUSTER_KEY),
+        machine.config.clone(),
+        daemon::hardware::record_path(&machine.config),
+    ]);
     all.filter(|file| file.parent() == Some(&machine.dir))
         .collect()
 }

@@ -7,10 +7,11 @@ use std::process::Command;
 use std::time::Duration;
 
 use daemon::exit::{Exit, Failure};
+use daemon::hardware;
 use daemon::service::config::query;
 use daemon::settings::places::{self, CONFIG};
 use daemon::settings::{self, Layer, unlisted};
-use raft_over_mqtt::__private::short_line;
+use raft_over_mqtt::__private::{input, is_unused_data_dir, short_line};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::{Value, json};
 
@@ -38,15 +39,23 @@ pub(super) struct Machine {
     pub(super) config: PathBuf,
     /// Whether systemd runs, and has the packaged units, which read `config`.
     has_unit: bool,
+    /// Whether the units are to be installed, once all checks have passed.
+    installs: bool,
     is_witness: bool,
     /// Whether `config` existed before this command.
     was_set_up: bool,
 }
 
 impl Machine {
-    pub(super) fn find(dir: Option<PathBuf>, is_witness: bool) -> Result<Machine, Failure> {
-        let has_unit =
-            dir.is_none() && install::has_systemd() && service::reads(&places::machines_config());
+    pub(super) fn find(
+        dir: Option<PathBuf>,
+        is_witness: bool,
+        installs: bool,
+    ) -> Result<Machine, Failure> {
+        let has_unit = installs
+            || dir.is_none()
+                && install::has_systemd()
+                && service::reads(&places::machines_config());
         if has_unit && !places::is_root() {
             return Err(Failure::usage(
                 "only root can set up this machine: run the command with sudo, or add --dir DIR for a node that you start yourself",
@@ -66,12 +75,45 @@ impl Machine {
             dir,
             config,
             has_unit,
+            installs,
             is_witness,
         })
     }
 
     pub(super) fn is_witness(&self) -> bool {
         self.is_witness
+    }
+
+    /// Returns the settings of the original machine, if this disk was set up on another one.
+    pub(super) fn original(&self, flags: &Layer) -> Option<Layer> {
+        let data = data_dir(flags);
+        let is_foreign = match self.was_set_up {
+            true => hardware::is_foreign(&hardware::record_path(&self.config)),
+            false => {
+                !is_unused_data_dir(&data)
+                    && hardware::is_foreign(&data.join(hardware::IN_DATA_DIR))
+            }
+        };
+        let unconfigured = Layer {
+            data_dir: Some(data),
+            ..Layer::default()
+        };
+        is_foreign.then(|| settings::read_file(&self.config).unwrap_or(unconfigured))
+    }
+
+    /// Disregards the role that a clone has inherited.
+    pub(super) fn treat_as_new(&mut self, is_witness: bool) {
+        (self.was_set_up, self.is_witness) = (false, is_witness);
+    }
+
+    /// Atomically records that the configuration belongs to this machine.
+    fn record_hardware(&self) -> Result<(), Failure> {
+        let path = hardware::record_path(&self.config);
+        let new = path.with_extension("machine.new");
+        let _ = std::fs::remove_file(&new);
+        crate::secret_file::create(&new, hardware::record().as_bytes(), 0o644)
+            .and_then(|()| std::fs::rename(&new, &path))
+            .map_err(cannot("write", &path))
     }
 
     /// The settings that the machine has already. Fails if a flag contradicts them.
@@ -132,25 +174,36 @@ impl Machine {
 
     /// Keeps the configuration, and lets the unit read its files, which may be older than the package.
     pub(super) fn keep(&self, layer: &Layer, transcript: &mut Transcript) -> Result<(), Failure> {
-        self.admit_node()?;
+        let record = hardware::record_path(&self.config);
+        if hardware::is_foreign(&record) {
+            self.record_hardware()?;
+            transcript.say("this disk now belongs to this machine")?;
+        } else if !record.exists()
+            && let Err(failure) = self.record_hardware()
+        {
+            transcript.say(format!("warning: {}", failure.message))?;
+        }
+        self.admit_node(transcript)?;
         let named = named_files(layer)
             .into_iter()
             .filter_map(|(_, file)| file.as_ref());
         for file in named
-            .chain([&self.config])
+            .chain([&self.config, &record])
             .filter(|it| self.has_unit && it.starts_with(&self.dir) && it.exists())
         {
             crate::secret_file::give_to_owner(file).map_err(cannot("give away", file))?;
         }
         let config = self.config.display();
-        transcript.say(format!(
-            "kept {config} as it is: this machine is set up already"
-        ))
+        transcript.say(format!("kept {config}: this machine is set up already"))
     }
 
-    /// Gives the directory the package's owner and mode, if it was deleted or belongs to root alone.
-    fn admit_node(&self) -> Result<(), Failure> {
+    /// Installs the units if asked to. Gives the directory the package's owner and mode, if it was deleted or belongs
+    /// to root alone.
+    fn admit_node(&self, transcript: &mut Transcript) -> Result<(), Failure> {
         use std::os::unix::fs::MetadataExt;
+        if self.installs {
+            install::install(transcript)?;
+        }
         let is_wrong = self.dir.metadata().map_or(true, |it| {
             it.uid() == 0 && (it.gid() == 0 || it.mode() & 0o077 != 0o050)
         });
@@ -163,7 +216,8 @@ impl Machine {
 
     /// Plans the files. The unit gets a copy of each file that it might be unable to read.
     pub(super) fn plan(&self, layer: &mut Layer) -> Result<Files, Failure> {
-        Files::plan(&self.dir, layer, |file| {
+        let has_unit = self.installs || service::reads(&self.config);
+        Files::plan(&self.dir, layer, has_unit, |file| {
             let is_private = file.starts_with("/tmp") || file.starts_with("/var/tmp");
             is_private
                 || service::is_in_home(file)
@@ -180,8 +234,10 @@ impl Machine {
         transcript: &mut Transcript,
     ) -> Result<(), Failure> {
         must_have_free_port(layer)?;
-        self.admit_node()?;
+        files.check(layer, section)?;
+        self.admit_node(transcript)?;
         files.write(layer, section)?;
+        self.record_hardware()?;
         let id = layer.id.as_deref().unwrap_or_default();
         let mut lines = vec![format!(
             "wrote {}: node {id}, data directory {}",
@@ -242,7 +298,7 @@ impl Machine {
     pub(super) async fn stop(&self) -> Result<(), Failure> {
         let failure =
             |why: String| Failure::new(Exit::Stopped, format!("the node has not stopped: {why}"));
-        if self.has_unit {
+        if self.has_unit && service::reads(&self.config) {
             let line = ["systemctl", "disable", "--now", NODE_UNIT, WITNESS_UNIT];
             // A client in this process has to keep its connection meanwhile.
             let stopped = tokio::task::spawn_blocking(move || install::run(&line)).await;
@@ -356,11 +412,16 @@ pub(super) fn named_files(layer: &Layer) -> [(&'static str, &Option<PathBuf>); 5
 fn first_change(flags: &Layer, old: &Layer) -> Result<Option<&'static str>, Failure> {
     for ((name, given), (_, kept)) in named_files(flags).into_iter().zip(named_files(old)) {
         let Some(given) = given else { continue };
-        let content = std::fs::read(given).map_err(cannot("read", given))?;
-        let kept = kept.as_ref().and_then(|it| std::fs::read(it).ok());
+        let content = input::read(given)?;
+        let kept = kept.as_ref().and_then(|it| input::read(it).ok());
         if kept.is_none_or(|it| it.trim_ascii_end() != content.trim_ascii_end()) {
             return Ok(Some(name));
         }
+    }
+    if let (Some(given), Some(file)) = (&flags.password, &old.password_file)
+        && input::read_password(file).is_ok_and(|kept| kept != *given)
+    {
+        return Ok(Some("password-file"));
     }
     let new = flags.clone().over(old.clone());
     let tiebreaker = |layer: &Layer| (layer.is_broker_tiebreaker(), layer.fence.clone());
@@ -408,7 +469,7 @@ pub(super) fn direct_address(layer: &Layer) -> Option<SocketAddr> {
 }
 
 /// A node exits if its port is taken.
-fn must_have_free_port(layer: &Layer) -> Result<(), Failure> {
+pub(super) fn must_have_free_port(layer: &Layer) -> Result<(), Failure> {
     match direct_address(layer).map(|address| (address, TcpListener::bind(address))) {
         Some((address, Err(error))) if error.kind() == ErrorKind::AddrInUse => {
             Err(Failure::usage(format!(

@@ -89,7 +89,7 @@ async fn watch(client: &Client, layer: &Layer, is_witness: bool) -> Result<Joine
                 // No member is running that could take over meanwhile.
                 return Err(match layer.join {
                     Some(true) => format!(
-                        "{state}; this machine only joins a cluster, so to start over, run `mqraft leave --force`"
+                        "{state}; this machine only joins a cluster, so if all data directories are lost, run `mqraft setup --start-anew`"
                     ),
                     _ => state,
                 });

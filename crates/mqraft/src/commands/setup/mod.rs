@@ -23,14 +23,18 @@ use std::path::PathBuf;
 
 use clap::Args;
 use daemon::exit::{Exit, Failure};
+use daemon::service::config::query;
 use daemon::settings::{self, InitFlags, Layer, places};
 use host::escape::for_shell;
+use raft_over_mqtt::__private::holds_cluster;
 use raft_over_mqtt::doctor::{AsTiebreaker, Finding};
 
 use super::init;
 use super::init::section::SectionArgs;
 use super::question::require_yes;
+use super::service_file::ConfigFile;
 use crate::context::Context;
+use crate::status::statuses::ask_all;
 use broker::Examined;
 use invitation::{Invitation, Login};
 pub(crate) use invite::Invite;
@@ -49,6 +53,9 @@ pub(crate) struct Setup {
     /// Confirms that all machines of an earlier cluster were wiped, and clears what the broker remembers of it.
     #[arg(long)]
     start_anew: bool,
+    /// Confirms that this disk was moved from another machine, and is not a clone.
+    #[arg(long, conflicts_with = "start_anew")]
+    moved: bool,
     #[command(flatten)]
     shared: SharedArgs,
 }
@@ -85,22 +92,19 @@ impl Setup {
         if let Some(url) = self.url {
             (flags.broker, flags.broker_from) = (Some(vec![url]), Some("BROKER".to_owned()));
         }
-        let flags = flags.tidied();
         let mut transcript = Transcript::new(context.format);
-        if dir.is_none() {
-            install::offer(install, !yes, &mut transcript)?;
+        let flags = with_login(flags, &mut transcript)?;
+        let installs = dir.is_none() && install::offer(install, !yes, &mut transcript)?;
+        let machine = Machine::find(dir, false, installs)?;
+        match machine.original(&flags) {
+            Some(original) if self.moved => must_be_offline(&machine, &original).await?,
+            Some(_) => return Err(daemon::hardware::refusal(&machine.config)),
+            None => {}
         }
-        let machine = Machine::find(dir, false)?;
         let (layer, has_one_session) = match machine.existing(&flags, &section)? {
-            Some(layer) => {
+            Some(mut layer) => {
                 if self.start_anew {
-                    return Err(Failure::new(
-                        Exit::Disk,
-                        format!(
-                            "this machine is set up already: first run `{}`",
-                            machine.in_dir("leave")
-                        ),
-                    ));
+                    layer = make_founder(&machine, &layer, &mut transcript).await?;
                 }
                 machine.keep(&layer, &mut transcript)?;
                 let has_one_session = layer.one_session == Some(true);
@@ -137,6 +141,76 @@ impl Setup {
         document["invitation"] = text.into();
         transcript.finish(document)
     }
+}
+
+/// Adds the login from the environment. Other variables may be meant for another cluster, so they only get a warning.
+fn with_login(flags: Layer, transcript: &mut Transcript) -> Result<Layer, Failure> {
+    let (login, ignored) = settings::login_from_env();
+    if !ignored.is_empty() {
+        let names = ignored.join(", ");
+        transcript.say(format!(
+            "warning: this command ignores {names}: use flags instead"
+        ))?;
+    }
+    Ok(flags.over(login).tidied())
+}
+
+/// Fails if the node that this disk belongs to is running elsewhere.
+async fn must_be_offline(machine: &Machine, original: &Layer) -> Result<(), Failure> {
+    // A moved disk has to start without the broker too.
+    let Ok(client) = membership::connect(original).await else {
+        return Ok(());
+    };
+    let nodes = ask_all(&client).await.unwrap_or_default();
+    client.close().await;
+    let runs_here = query::process(&machine.config).await.is_some();
+    match nodes
+        .iter()
+        .find(|it| Some(&it.node) == original.id.as_ref())
+    {
+        Some(it) if !runs_here => Err(Failure::new(
+            Exit::Stopped,
+            format!(
+                "{} is running on another machine, so this disk is a clone: run `{}`",
+                it.node,
+                machine.in_dir("join")
+            ),
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// Lets a machine from `join` that has lost its data create a cluster, with its key and services. Returns the new settings.
+async fn make_founder(
+    machine: &Machine,
+    layer: &Layer,
+    transcript: &mut Transcript,
+) -> Result<Layer, Failure> {
+    let leave = machine.in_dir("leave");
+    let refusal = Failure::new(
+        Exit::Disk,
+        format!("this machine is set up already: first run `{leave}`"),
+    );
+    if !layer.is_auto() || machine.is_witness() || holds_cluster(&machine::data_dir(layer)) {
+        return Err(refusal);
+    }
+    let file = ConfigFile::at(machine.config.clone())?;
+    let as_founder = |line: &str| match Layer::from_toml(line) {
+        Ok(it) if it.join == Some(true) && layer.auto.is_some() => String::new(),
+        Ok(it) if it.join == Some(true) => line.replacen("join", "auto", 1),
+        _ if line.contains(init::ABOUT_JOIN) => String::new(),
+        _ => line.to_owned(),
+    };
+    let text: String = file.text.split_inclusive('\n').map(as_founder).collect();
+    if layer.broker_count() > 0 {
+        let client = membership::connect(layer).await?;
+        client.clone().close().await;
+        client.forget(None).await?;
+    }
+    machine.stop().await?;
+    file.apply(&text, false, "nothing was changed").await?;
+    transcript.say("this machine creates an empty cluster, and the others will join it")?;
+    settings::read_file(&machine.config)
 }
 
 /// Examines the broker, chooses the settings, and writes them.

@@ -134,6 +134,7 @@ impl Work {
     pub(crate) async fn run(self, context: &Context) -> Result<(), Failure> {
         let format = context.format;
         let layer = context.settings(self.connection.layer(), Reader::Client)?;
+        daemon::hardware::check(layer.file.as_deref())?;
         let id = self.id.or(layer.id.clone());
         let id =
             id.ok_or_else(|| Failure::usage("--id is required: this process's name in the group"))?;

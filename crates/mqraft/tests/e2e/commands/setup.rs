@@ -345,3 +345,144 @@ fn machines_leave_one_by_one_and_the_broker_keeps_nothing_of_them() {
         .run_ok("leave --yes --force --dir gw-1")
         .assert_stdout_has(".left-2");
 }
+
+/// Runs the calling test again in a mount namespace that has systemd's folder and a writable `/proc/cpuinfo`.
+/// Returns true inside that namespace.
+fn on_fake_board() -> bool {
+    if std::env::var_os("FAKE_BOARD").is_some() {
+        return true;
+    }
+    let unshare = || {
+        let script = "mount -n -t tmpfs tmpfs /run; mkdir -p /run/systemd/system; echo 'Serial: 1' >/run/cpuinfo
+            mount -n --bind /run/cpuinfo /proc/cpuinfo; FAKE_BOARD=1 exec \"$@\"";
+        let mut command = std::process::Command::new("unshare");
+        command.args(["--mount", "sh", "-ec", script, "sh"]);
+        command
+    };
+    if !unshare()
+        .arg("true")
+        .output()
+        .is_ok_and(|it| it.status.success())
+    {
+        testkit::skip("it needs root for a mount namespace");
+        return false;
+    }
+    let done = unshare()
+        .arg(std::env::current_exe().expect("the test program"))
+        .args([
+            "--exact",
+            std::thread::current().name().expect("the test's name"),
+        ])
+        .output()
+        .expect("unshare");
+    assert!(
+        String::from_utf8_lossy(&done.stdout).contains("ok. 1 passed"),
+        "{done:?}"
+    );
+    false
+}
+
+#[test]
+fn a_clone_starts_nothing_until_it_joins_and_a_moved_disk_keeps_its_data() {
+    if !on_fake_board() {
+        return;
+    }
+    let bench = Bench::start();
+    let first = setup(&bench, &format!("{} {}", bench.url(), machine("gw-1"))).expect_exit(0);
+    let mut node = start(&bench, &first);
+    bench.run_ok("put door shut --config gw-1/mqraft.toml");
+    node.kill();
+    fs::write("/run/cpuinfo", "Serial: 2").expect("another board");
+    for id in ["gw-2", "gw-3", "gw-4"] {
+        let mut copy = std::process::Command::new("cp");
+        copy.args(["-a", "gw-1", id]).current_dir(&bench);
+        assert!(copy.status().expect("cp").success());
+        let config = format!("{id}/mqraft.toml");
+        bench.write(
+            &config,
+            read(&bench, &config).replace("gw-1/", &format!("{id}/")),
+        );
+    }
+    for command in ["node", "witness", "run --name a -- true"] {
+        bench
+            .run(&format!("--config gw-2/mqraft.toml {command}"))
+            .expect_failure(7, "`mqraft setup --moved --dir");
+    }
+    bench
+        .run("setup --dir gw-2")
+        .expect_failure(7, "`mqraft join --dir");
+
+    bench.run_ok("setup --moved --dir gw-1");
+    let _node = start(&bench, &first);
+    bench
+        .run_ok("get door --config gw-1/mqraft.toml")
+        .assert_stdout_has("shut");
+    bench
+        .run("setup --moved --dir gw-2")
+        .expect_failure(7, "is a clone");
+    bench
+        .run_ok("leave --yes --dir gw-4")
+        .assert_stdout_has("stays a member");
+
+    join(&bench, &first.stdout, "--id gw-1 --dir gw-2").expect_failure(7, "is called gw-1 too");
+    assert!(bench.path("gw-2/data/identity").exists());
+    fs::remove_file(bench.path("gw-3/mqraft.toml")).expect("a removal");
+    let _clones = ["gw-2", "gw-3"].map(|id| {
+        let joined = join(&bench, &first.stdout, &machine(id)).expect_exit(0);
+        assert!(bench.path(&format!("{id}/data/.left-1/identity")).exists());
+        start(&bench, &joined)
+    });
+    let status = || bench.run("status --config gw-1/mqraft.toml").stdout;
+    eventually!(|| status().contains("3 of 3 voters online"), "{}", status());
+}
+
+#[test]
+fn machines_that_have_all_joined_can_start_anew() {
+    let bench = Bench::start();
+    let first = setup(&bench, &format!("{} {}", bench.url(), machine("gw-1"))).expect_exit(0);
+    let second = join(&bench, &first.stdout, &machine("gw-2")).expect_exit(0);
+    let _waiting = start(&bench, &second);
+    let status = || bench.run("status --config gw-2/mqraft.toml").stdout;
+    eventually!(|| status().contains("--start-anew"), "{}", status());
+    bench.run_ok("setup --start-anew --dir gw-2");
+    let _founder = start(&bench, &second);
+    bench.run_ok("put door shut --config gw-2/mqraft.toml");
+    bench
+        .run("setup --start-anew --dir gw-2")
+        .expect_failure(6, "set up already");
+}
+
+#[test]
+fn a_password_from_the_environment_is_saved_and_a_stray_space_is_named() {
+    let bench = Bench::of(Broker::builder().user("site", "one").start());
+    let mut command = bench.command(&format!(
+        "setup {} --username site --direct off {}",
+        bench.url(),
+        machine("gw-1")
+    ));
+    command
+        .env("MQRAFT_PASSWORD", "one")
+        .env("MQRAFT_CLUSTER", "other");
+    let first = Answer::of(command, &bench).expect_exit(0);
+    first.assert_stdout_has("MQRAFT_CLUSTER");
+    let saved = fs::metadata(bench.path("gw-1/password")).expect("a file");
+    assert_eq!(saved.permissions().mode() & 0o777, 0o600);
+    start(&bench, &first).expect_log("became leader");
+
+    bench.write("spaced.txt", "one  \n");
+    let login = format!(
+        "--username site --password-file spaced.txt {}",
+        machine("gw-2")
+    );
+    join(&bench, &first.stdout, &login).expect_failure(3, "ends with a space");
+}
+
+#[test]
+fn a_huge_configuration_is_refused_by_its_size() {
+    let bench = Bench::without_broker();
+    let file = File::create(bench.path("huge.toml")).expect("a file");
+    file.set_len(17 << 20).expect("a sparse file");
+    bench
+        .run("service set a grace=1s --config huge.toml")
+        .expect_failure(2, "longer than 16 MiB");
+}

@@ -147,7 +147,7 @@ pub enum LeaseReason {
 pub enum StopReason {
     /// Another process runs under its name.
     #[error(
-        "another process is running as {0}: give this node another --id, or stop the other one. On a cloned disk, run `mqraft leave --force` and then `mqraft join --id NAME`"
+        "another process is running as {0}: give this node another --id, or stop the other one. If one disk is a clone, run `mqraft leave --force` and then `mqraft join --id NAME` on the clone, not on the original"
     )]
     NameTaken(Name),
     /// The node was removed from the cluster.
