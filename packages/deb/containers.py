@@ -8,7 +8,6 @@ import shutil
 import subprocess
 import tempfile
 import time
-import uuid
 from pathlib import Path
 
 ROOT = Path("/run/site")
@@ -61,15 +60,16 @@ class Machine:
             mount -t overlay overlay -o lowerdir={ROOT}/own:/usr,upperdir=$PWD.upper,workdir=$PWD.work usr
             ln -s usr/{{bin,sbin,lib,lib64}} .; systemd-id128 new >etc/machine-id
             printf 'root:x:0:0::/root:/bin/sh\\npi:x:1000:1000::/srv:/bin/sh\\n' >etc/passwd
-            printf 'root:x:0:\\npi:x:1000:\\n' >etc/group
+            printf 'root:x:0:\\npi:x:1000:\\n' >etc/group; cp -r /etc/needrestart etc
+            echo messagebus:x:101:101::/:/bin/false >>etc/passwd; echo messagebus:x:101: >>etc/group
             ip netns add {self.name}; ip link add {self.name} up master lan type veth peer eth0 netns {self.name}
             ip -n {self.name} address add 192.0.2.{number}/24 dev eth0
             ip -n {self.name} link set eth0 up; ip -n {self.name} link set lo up""")
         units = self.disk / "etc/systemd/system"
         for unit in MASKED:
             (units / unit).symlink_to("/dev/null")
-        # The unit's sandbox mounts /proc again, and would see the boot id of the host.
-        boot_id = "[Service]\nBindReadOnlyPaths=/etc/boot-id:/proc/sys/kernel/random/boot_id\n"
+        # With these settings on, the unit would mount /proc again and see the boot id of the host.
+        boot_id = "[Service]\nProtectKernelTunables=no\nProtectControlGroups=no\n"
         (units / "mqraft.service.d/boot-id.conf").write_text(boot_id)
         if has_broker:
             (self.disk / "etc/broker.conf").write_text(BROKER + PERSISTENCE)
@@ -80,7 +80,6 @@ class Machine:
         self.boot()
 
     def boot(self):
-        (self.disk / "etc/boot-id").write_text(f"{uuid.uuid4()}\n")
         own = tempfile.mkdtemp(dir=self.group)
         line = f"""chmod 755 {own}; echo $$ >{own}/cgroup.procs; ip link set {self.name} up
             SYSTEMD_NSPAWN_UNIFIED_HIERARCHY=1 exec nsenter --net=/run/netns/{self.name} unshare --mount \\
@@ -92,9 +91,19 @@ class Machine:
         self.init = int(within(60, lambda: subprocess.getoutput(f"pgrep -P {self.container.pid} -x systemd")))
         assert within(60, lambda: self.holds("systemctl is-active multi-user.target")), "systemd does not boot"
 
-    def power_off(self):
-        self.run("systemctl poweroff")
-        self.container.wait(60)
+    def power_off(self, *others):
+        """Shuts this machine down, at the same time as the others."""
+        for machine in self, *others:
+            machine.run("systemctl poweroff")
+        for machine in self, *others:
+            machine.container.wait(60)
+
+    def copy_disk(self, original):
+        """Takes mqraft's files and units from another machine, and a new machine id. Both machines must be off."""
+        print(f"{self.name} becomes a clone of {original.name}")
+        files = "etc/{passwd,group,mqraft*} var/lib/mqraft* etc/systemd/system/{,*.wants/}mqraft*"
+        shell(f"""shopt -s nullglob; cd {self.disk}; rm -rf {files}; systemd-id128 new >etc/machine-id
+            cd {original.disk}; cp -a --parents {files} {self.disk}""")
 
     def cut_power(self):
         print(f"{self.name} loses power")

@@ -1,8 +1,8 @@
 #!/usr/bin/env python3
-"""Random sequences of setting up, joining, leaving, wiping and rebooting, on machines with systemd.
+"""Random sequences of setting up, joining, leaving, wiping, cloning, updating and rebooting, on machines with systemd.
 
 The service must never run twice. Afterwards, the printed remedies must lead to a site in which all machines work.
-Needs root, systemd-container and Mosquitto.
+Needs root, systemd-container, needrestart and Mosquitto.
 """
 
 import argparse
@@ -20,7 +20,17 @@ from containers import ROOT, within
 SERVICE = "flock -nE 9 /shared/lock sleep 4321; test $? != 9 || date >>/shared/twice"
 CONFIG, KEY, IDENTITY = "/etc/mqraft/mqraft.toml", "/etc/mqraft/cluster.key", "/var/lib/mqraft/identity"
 WIPES = [CONFIG, KEY, "/etc/mqraft", "/var/lib/mqraft", "/var/lib/mqraft/*", "/etc/mqraft /var/lib/mqraft"]
-REMEDY = re.compile(r"`(mqraft (?:leave --force|forget|take-over gw-\d))`|add (--start-anew)")
+REMEDY = re.compile(r"`(mqraft (?:leave --force|setup --start-anew|forget|take-over gw-\d))`|add (--start-anew)")
+STEPS = 2 * ["join", "leave", "wipe", "clone"] + ["setup", "reboot", "cut", "shutdown", "restart", "update"]
+# Replaces the C library as a package would, so that every process needs a restart.
+UPDATE = "for f in /usr/lib/*/libc.so.6; do cp $f $f.new; mv $f.new $f; done; timeout 60 needrestart -l -r a"
+NODE_PID = "systemctl show -p MainPID mqraft"
+UNITS = "systemctl list-units --plain --no-legend --state=active 'mqraft*' app.service | cut -d ' ' -f 1"
+
+
+def is_clone(machine):
+    records = "/etc/mqraft/mqraft.machine /var/lib/mqraft/.machine"
+    return machine.holds(f"grep -hs ^machine-id {records} | head -1 | grep -vf /etc/machine-id")
 
 
 def is_intact(machine):
@@ -32,6 +42,10 @@ class Site:
         self.dice = random.Random(seed)
         count = self.dice.choice([2, 2, 3])
         self.machines, self.url = containers.create(program, group, count, self.dice.choice([99, 1, count]))
+        self.service = self.dice.choice(["--unit app", f"--user pi -- sh -c '{SERVICE}'"])
+        for machine in self.machines:
+            unit = f"[Service]\nUser=pi\nExecStart=sh -c '{SERVICE.replace('$', '$$')}'\n"
+            (machine.disk / "etc/systemd/system/app.service").write_text(unit)
 
     def enrol(self, machine, inviter=None, flags=""):
         """Runs `join`, or without an inviter `setup`, and adds the service. Returns the error."""
@@ -40,12 +54,39 @@ class Site:
         else:
             error = machine.run(f"mqraft setup {self.url} --install --yes --failover 10s --take-over-after 20s {flags}")
         if not error and not machine.holds(f"grep -q '^.service.app' {CONFIG}"):
-            assert not machine.run(f"mqraft service add app --user pi -- sh -c '{SERVICE}'")
+            assert not machine.run(f"mqraft service add app {self.service}")
         return error
+
+    def restart(self, machine):
+        """Restarts some units in one command. It may fail, since mqraft cancels jobs of its service, but not hang."""
+        if units := machine.ask(UNITS).stdout.split():
+            chosen = " ".join(self.dice.sample(units, self.dice.randint(1, len(units))))
+            assert not machine.run(f"timeout 60 systemctl restart {chosen}; test $? != 124")
+
+    def clone(self, machine, original):
+        if is_clone(original) or not is_intact(original):
+            return
+        machine.power_off(original)
+        machine.copy_disk(original)
+        machine.boot()
+        assert within(20, lambda: machine.holds("journalctl -u mqraft | grep -e --moved")), "the clone names no remedy"
+        assert not machine.holds("systemctl is-active mqraft"), "the clone has started"
+        original.boot()
+
+    def survive_restarts(self):
+        """A working site has to come back without any remedy."""
+        for machine in self.dice.sample(self.machines, 2):
+            if self.dice.random() < 0.5:
+                self.restart(machine)
+            else:
+                before = machine.ask(NODE_PID).stdout
+                assert not machine.run(UPDATE)
+                assert machine.ask(NODE_PID).stdout != before, "needrestart has not restarted the node"
+            assert within(60, self.works), "the site does not work after a restart"
 
     def step(self):
         machine, other = self.dice.sample(self.machines, 2)
-        match self.dice.choice(["setup", "join", "join", "leave", "leave", "wipe", "wipe", "reboot", "cut"]):
+        match self.dice.choice(STEPS):
             case "setup":
                 self.enrol(machine)
             case "join":
@@ -54,6 +95,17 @@ class Site:
                 machine.run("mqraft leave --yes")
             case "wipe":
                 machine.run(f"systemctl stop mqraft; rm -rf {self.dice.choice(WIPES)}")
+            case "clone":
+                self.clone(machine, other)
+            case "restart":
+                self.restart(machine)
+            case "update":
+                assert not machine.run(UPDATE)
+            case "shutdown":
+                order = self.dice.sample(self.machines, len(self.machines))
+                order[0].power_off(*order[1:])
+                for machine in self.dice.sample(order, len(order)):
+                    machine.boot()
             case kind:
                 machine.power_off() if kind == "reboot" else machine.cut_power()
                 machine.boot()
@@ -80,7 +132,8 @@ class Site:
     def repair(self):
         """Continues from a machine with a leader, or else from one with all its files, as a person would."""
         for _ in range(3):
-            first = max(self.machines, key=lambda it: (it.holds("mqraft leader --timeout 5s"), is_intact(it)))
+            originals = [it for it in self.machines if not is_clone(it)]
+            first = max(originals, key=lambda it: (it.holds("mqraft leader --timeout 5s"), is_intact(it)))
             self.enrol_with_remedies(first, None)
             for machine in self.machines:
                 if machine is not first:
@@ -92,13 +145,16 @@ class Site:
     def run(self):
         first, *others = self.dice.sample(self.machines, len(self.machines))
         try:
+            assert first.run("mqraft join --install", "no invitation")
+            assert not first.holds("id mqraft"), "a refused command has installed"
             assert not self.enrol(first)
             for machine in others[: self.dice.randint(1, 2)]:
                 assert not self.enrol(machine, first)
             for _ in range(self.dice.randint(3, 6)):
                 self.step()
             self.repair()
-            assert sum(it.holds("pgrep -fx 'sleep 4321'") for it in self.machines) == 1
+            self.survive_restarts()
+            assert within(30, lambda: sum(it.holds("pgrep -fx 'sleep 4321'") for it in self.machines) == 1)
             assert not (ROOT / "shared/twice").exists(), "the service has run twice"
         except Exception:
             for machine in self.machines:
