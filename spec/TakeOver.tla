@@ -26,6 +26,8 @@
 (*            (meeting_place.rs). Both nodes note a meeting, or neither.   *)
 (*   "vouch"  An operator declares the peer off, and keeps it off until it *)
 (*            can reach this node (operator.rs).                           *)
+(*   "waive"  Node 1 may waive its take-over whenever it stops, and node 2 *)
+(*            then needs no permit (waiver.rs).                            *)
 (***************************************************************************)
 EXTENDS Integers, Sequences
 
@@ -51,6 +53,7 @@ Booted == [
     stored |-> 0,       \* ticks that are left of the permit on its disk
     vouched |-> FALSE,  \* an operator has declared its peer off
     off |-> FALSE,      \* the operator keeps it off
+    waiver |-> "none",  \* node 1: "announced", and after a restart "stored"; node 2: "held", then "dropping"
     broker |-> 1,       \* the broker that it uses
     met |-> 1,          \* the broker through which it last met its peer; all that follows is lost at a restart
     permit |-> 0,       \* ticks that are left of its permit
@@ -114,18 +117,20 @@ TakeEcho(n) ==
     LET state == node[n]
         waited == IF Guard("probe_after_silence") THEN state.silence - state.age ELSE state.silence
         isElsewhere(guard) == state.broker # state.met /\ Guard(guard)
-        takesOver == state.silence # None /\ waited >= After /\ (~state.alone \/ state.permit = 0)
+        isBound == state.waiver \in {"announced", "stored"} /\ ~state.alone /\ Guard("waiver_binds")
+        takesOver == state.silence # None /\ waited >= After /\ (~state.alone \/ state.permit = 0) /\ ~isBound
         isProlonged == (state.permit > 0 \/ ~Guard("echo_revives_nothing")) /\ ~isElsewhere("prolonged_where_met")
     IN  /\ state.down # <<>> /\ (Head(state.down) = "echo" \/ ~Guard("broker_keeps_order"))
         /\ Has(state.down, "echo")
         /\ Set(n, [state EXCEPT
                 !.down = Without1(@, "echo"),
                 !.alone = @ \/ takesOver,
+                !.waiver = IF takesOver /\ n = 2 /\ Guard("take_over_drops_waiver") THEN "none" ELSE @,
                 !.permit = IF takesOver \/ isProlonged THEN FromQuestion(state) ELSE @,
                 !.silence = IF takesOver \/ isElsewhere("silence_where_met") THEN None ELSE Max(@, 0)])
 
 Renew(n) ==
-    /\ node[n].alone /\ (Guard("needs_permit") => node[n].permit > 0 \/ node[n].vouched)
+    /\ node[n].alone /\ (Guard("needs_permit") => node[n].permit > 0 \/ node[n].vouched \/ node[n].waiver = "held")
     /\ Set(n, [node[n] EXCEPT !.claim = TRUE])
 
 \* A new session lacks what the broker had for the old one.
@@ -134,6 +139,9 @@ Reconnect(n) ==
 
 \* A program may outlive its node until its claim ends. Without the guard "same_boot", the clock may have stood still.
 Restarted(state) == [state EXCEPT
+    !.waiver = CASE @ = "announced" -> IF Guard("waiver_stored") THEN "stored" ELSE "none"
+                 [] @ = "dropping" -> "held"
+                 [] OTHER -> @,
     !.permit = state.stored, !.silence = None, !.age = None, !.up = FALSE, !.down = <<>>, !.answer = FALSE]
 Restart(n) == Set(n, Restarted(node[n]))
 
@@ -169,8 +177,30 @@ Return(n) ==
                 ![Peer(n)].permit = IF ends THEN Permit ELSE @]
         /\ UNCHANGED decided
 
+\* Node 1 is about to stop. It may also stop without a waiver, as it does when its peer is stopping too.
+Waive == "waive" \in With /\ ~node[1].alone /\ Set(1, [node[1] EXCEPT !.waiver = "announced"])
+
+IsOneHistory == ~(node[1].alone /\ node[2].alone)
+
+HearWaiver == node[1].waiver = "announced" /\ IsOneHistory /\ Set(2, [node[2] EXCEPT !.waiver = "held"])
+
+\* Node 2 hears a new process of node 1. It keeps a permit if it was at work.
+DropWaiver ==
+    /\ node[2].waiver = "held" /\ node[1].waiver # "announced"
+    /\ Set(2, [node[2] EXCEPT !.waiver = "dropping", !.permit = IF node[2].alone THEN Permit ELSE @])
+
+StoreDrop == node[2].waiver = "dropping" /\ Set(2, [node[2] EXCEPT !.waiver = "none"])
+
+\* The two agree on a new epoch, which ends the waiver.
+NewEpoch ==
+    /\ node[1].waiver = "stored" /\ IsOneHistory
+    /\ node[2].waiver = "none" \/ (node[2].waiver = "dropping" /\ ~Guard("drop_stored_first"))
+    /\ Set(1, [node[1] EXCEPT !.waiver = "none", !.silence = None])
+
+\* A node that has waived is stopping or has no epoch, so it becomes the only voter only if its peer hands the vote over.
 Tiebreak(n) ==
     /\ ~decided /\ ~node[n].alone
+    /\ (n = 1 /\ node[1].waiver # "none" /\ Guard("waiver_ends_tiebreak")) => ~node[2].alone
     /\ node' = [node EXCEPT ![n].alone = TRUE] /\ decided' = TRUE
 
 \* The node that lost empties its directory, or it had never gone on; then it gets its vote back.
@@ -178,12 +208,13 @@ Rejoin(n) ==
     /\ node[Peer(n)].alone /\ ~node[n].claim
     /\ ~node[Peer(n)].vouched /\ ~node[Peer(n)].off
     /\ node' = [node EXCEPT
-            ![n] = [Booted EXCEPT !.broker = node[n].broker, !.met = node[n].met],
+            ![n] = [Booted EXCEPT !.broker = node[n].broker, !.met = node[n].met, !.waiver = node[n].waiver],
             ![Peer(n)].alone = FALSE, ![Peer(n)].claim = FALSE, ![Peer(n)].stored = 0]
     /\ decided' = FALSE
 
 Next ==
     \/ Tick \/ Meet
+    \/ Waive \/ HearWaiver \/ DropWaiver \/ StoreDrop \/ NewEpoch
     \/ \E n \in Node : Return(n) \/ Vouch(n)
     \/ \E n \in {m \in Node : ~node[m].off} :
          \/ Ask(n) \/ Broker(n) \/ TakeSign(n) \/ TakeEcho(n) \/ Answer(n) \/ TakeAnswer(n)
