@@ -8,11 +8,13 @@
 //! | Without it, it was the exclusive leader when its last session ended. | The peer has no vote, and never takes over by itself. |
 //! | An operator has declared the peer off. | The operator keeps it off until it can reach this node. |
 //! | The peer has shut down with the broker. | It has waived its take-over (`waiver.rs`). |
+//! | It is the only member. | There is no peer. |
 //!
 //! The first two do not hold with `refound` in a cluster without keys, which a peer that returns would replace.
 //!
 //! A node that has never had a session since its start does not count as exclusive. It may be an old image of the disk,
-//! and only the broker would show that.
+//! and only the broker would show that. An only member accepts that risk, because it would otherwise be worse off than a
+//! machine without mqraft.
 
 use std::time::Duration;
 
@@ -88,6 +90,13 @@ impl Pair {
         }
     }
 
+    /// When an only member that has never had a peer starts without a broker. Its disk may be an image from before the
+    /// peer joined, so a slow network gets the take-over time to reveal that.
+    pub(super) fn founder_starts_at(&self, node: &Situation<'_>) -> Option<Time> {
+        let timed = self.timed.as_ref().filter(|_| node.is_only_member())?;
+        Some(self.starts_at + timed.after())
+    }
+
     /// Decides whether this node works without a session, and stores the notes if they have changed.
     pub(crate) fn keep_lone(&mut self, node: &Situation<'_>) {
         if node.raft.is_none() {
@@ -99,13 +108,19 @@ impl Pair {
         let is_needless = !has_rival && node.reaches_broker;
         self.notebook.notes.is_vouched &= votes_alone && !is_needless;
         self.defer_to_foreign_leader(node);
+        self.has_had_peer |= has_rival;
+        let notes = &mut self.notebook.notes;
+        notes.is_last_member = node.is_only_member() && (notes.is_last_member || self.has_had_peer);
+        let is_confirmed = || !node.is_cut_off && node.is_exclusive();
         let has_reason = match &self.timed {
             _ if self.is_vouched() => true,
             _ if node.split_brain.has_foreign_nodes() => false,
             _ if node.mode.is_elect() && node.store.is_free_of_user_keys() => false,
             _ if node.is_cut_off && self.may_work_offline => true,
+            _ if self.notebook.notes.is_last_member => true,
+            _ if let Some(at) = self.founder_starts_at(node) => node.now >= at || is_confirmed(),
             Some(_) => has_rival,
-            None => has_rival && !node.is_cut_off && node.is_exclusive(),
+            None => has_rival && is_confirmed(),
         };
         self.may_work_offline = has_reason
             && votes_alone

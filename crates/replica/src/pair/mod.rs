@@ -79,6 +79,10 @@ pub(crate) struct Pair {
     may_work_offline: bool,
     is_system_stopping: bool,
     is_leaving: bool,
+    /// When a delayed stop goes ahead (`waiver.rs`).
+    leaves_at: Option<Time>,
+    /// Whether this process has known another member.
+    has_had_peer: bool,
     /// When a frame last came under the name of a rival, whichever key had sealed it, or a session began.
     sign_at: Option<Time>,
     /// The same for a node that leads with another cluster key.
@@ -161,6 +165,8 @@ impl Pair {
             may_work_offline: false,
             is_system_stopping: false,
             is_leaving: false,
+            leaves_at: None,
+            has_had_peer: false,
             sign_at: None,
             foreign_leader_at: None,
             has_followed: false,
@@ -207,6 +213,9 @@ impl Pair {
             self.tiebreak_deadline(node),
             self.question_deadline(node),
             write_at,
+            self.leaves_at.filter(|_| node.is_running),
+            self.founder_starts_at(node)
+                .filter(|at| node.is_running && node.is_cut_off && node.now < *at),
         ];
         deadlines.into_iter().flatten().min()
     }

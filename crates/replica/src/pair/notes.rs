@@ -32,6 +32,9 @@ pub(super) struct Notes {
     pub(super) waived_by: Option<[u8; 16]>,
     /// The peer was seen leading with another cluster key, so it may have writes that this node lacks.
     pub(super) is_outdated: bool,
+    /// All other members have been removed.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_last_member: bool,
 }
 
 /// The start of a permit (`silence.rs`). It counts only in the same boot, since no clock is sure to run across one.

@@ -63,6 +63,12 @@ impl Situation<'_> {
         lease.is_some_and(|lease| lease.from <= self.now) && !self.split_brain.is_barred(self)
     }
 
+    /// Whether the cluster has no other member. Nodes of `elect` come and go, so none of them can be sure of that.
+    pub(super) fn is_only_member(&self) -> bool {
+        let members = self.raft.map(|raft| raft.configuration().member_count());
+        members == Some(1) && self.votes_alone() && !self.mode.is_elect()
+    }
+
     pub(super) fn rivals(&self) -> impl Iterator<Item = (NodeKey, &str)> {
         let raft = self.raft.into_iter();
         raft.flat_map(|raft| rivals(raft.configuration(), raft.me()))

@@ -81,6 +81,10 @@ impl TimedTakeOver {
         )
     }
 
+    pub(super) fn after(&self) -> Duration {
+        self.silence.after()
+    }
+
     fn after_ms(&self) -> u64 {
         self.silence.after().as_millis() as u64
     }

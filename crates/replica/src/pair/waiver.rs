@@ -6,22 +6,50 @@
 //! 2. Once the peer votes alone, it works as if an operator had declared the host off.
 //! 3. The peer drops the waiver when it hears a new process of the host. It agrees to no epoch until that is durable.
 //! 4. The host drops the waiver when it has a new epoch.
+//!
+//! A host that has waived cannot start alone, so it does not waive if its peer is stopping too. A UPS does not reach
+//! both machines at the same instant, and the host therefore waits briefly before it decides.
+
+use std::time::Duration;
 
 use protocol::channel::keys::Incarnation;
 use protocol::wire::PairReport;
 
 use super::{Pair, Situation};
+use crate::presence::Interest;
+
+/// How long a host that shuts down waits to see whether its peer does the same.
+const SHUTDOWN_WAIT: Duration = Duration::from_secs(5);
 
 impl Pair {
-    /// Waives the take-over if the broker may stop with this machine, and the peer would not. Any orderly stop counts,
-    /// because an operator may stop the node first and the machine later.
+    /// Whether the broker may stop with this machine, while the other voter is online on another.
+    fn hosts_broker_for_peer(&self, node: &Situation<'_>) -> bool {
+        let machines = node.machine.zip(self.peer_machine);
+        let partner = node.raft.and_then(raft::Raft::partner);
+        self.timed.is_some()
+            && node.hosts_broker
+            && machines.is_some_and(|(own, peer)| own != peer)
+            && partner.is_some_and(|key| node.is_online(key))
+    }
+
+    /// Whether the node has been told to stop, and is waiting to see whether its peer stops too.
+    pub(crate) fn delays_leave(&self) -> bool {
+        self.leaves_at.is_some()
+    }
+
+    /// Waives the take-over if the peer stays. Any orderly stop counts, because an operator may stop the node first
+    /// and the machine later. Call this again in each step while [`Pair::delays_leave`] holds.
     pub(crate) fn on_leave(&mut self, node: &Situation<'_>) {
+        let is_needed = self.hosts_broker_for_peer(node);
+        let may_wait = is_needed && self.is_system_stopping && !self.is_leaving;
+        let until = self.leaves_at.unwrap_or(node.now + SHUTDOWN_WAIT);
+        self.leaves_at = (may_wait && node.now < until).then_some(until);
+        if self.delays_leave() || node.raft.and_then(raft::Raft::partner).is_none() {
+            return;
+        }
+        let stays = |peer| node.presence.interest(&peer) != Interest::Stopping;
         self.is_leaving = true;
-        let is_apart = node
-            .machine
-            .zip(self.peer_machine)
-            .is_some_and(|(own, peer)| own != peer);
-        self.notebook.notes.has_waived |= self.timed.is_some() && node.hosts_broker && is_apart;
+        self.notebook.notes.has_waived |= is_needed && node.rival().is_some_and(stays);
     }
 
     pub(super) fn announces_waiver(&self) -> bool {

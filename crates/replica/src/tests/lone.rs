@@ -8,7 +8,7 @@ use testsize::sample;
 use super::plant::{Plant, SECOND};
 use super::take_over::{AFTER, FAILOVER, assert_whole, b_alone, pair, pair_with, take_overs};
 use super::world::{HOP, cluster_key, name};
-use crate::{Input, Name, PairStatus, Store, Tiebreaker};
+use crate::{Input, Interest, Name, PairStatus, Store, Tiebreaker};
 
 const NOWHERE: [&str; 0] = [];
 
@@ -443,8 +443,8 @@ fn after_a_shutdown_only_files_that_are_known_to_have_changed_are_old() {
     }
 }
 
-/// Stops `a`, which does not know that its machine will shut down, and then the broker that it hosts.
-fn shut_down_with_broker(has_full_disk: bool) -> Plant {
+/// A pair on two machines, of which `a` hosts the broker.
+fn broker_on_a() -> Plant {
     let mut plant = pair();
     for (machine, who) in (0..).zip(["a", "b"]) {
         plant.kill(who);
@@ -454,13 +454,20 @@ fn shut_down_with_broker(has_full_disk: bool) -> Plant {
         plant.run(FAILOVER);
     }
     plant.stop_program("a");
-    plant.world.nodes.get_mut(&name("a")).unwrap().has_full_disk = has_full_disk;
     let found = Input::BrokerFound {
         link: crate::Link::FIRST,
         addresses: vec![plant.world.broker_address.to_owned()],
         is_local: true,
     };
-    plant.world.step(&name("a"), vec![found, Input::Leave]);
+    plant.world.step(&name("a"), vec![found]);
+    plant
+}
+
+/// Stops `a`, which does not know that its machine will shut down, and then the broker that it hosts.
+fn shut_down_with_broker(has_full_disk: bool) -> Plant {
+    let mut plant = broker_on_a();
+    plant.world.nodes.get_mut(&name("a")).unwrap().has_full_disk = has_full_disk;
+    plant.world.step(&name("a"), vec![Input::Leave]);
     plant.run(2 * SECOND);
     plant.world.stop_broker();
     plant.run(2 * AFTER);
@@ -497,4 +504,102 @@ fn the_brokers_machine_shuts_down_and_takes_over_only_after_the_two_have_met_aga
 #[test]
 fn a_waiver_that_was_not_stored_is_not_given() {
     assert_eq!(shut_down_with_broker(true).running(), NOWHERE);
+}
+
+fn shut_down(plant: &mut Plant, who: &str) {
+    plant.stop_program(who);
+    let stopping = Input::SetInterest(Interest::Stopping);
+    plant.world.step(
+        &name(who),
+        vec![stopping, Input::SystemStopping, Input::Leave],
+    );
+}
+
+#[test]
+fn the_brokers_machine_starts_alone_after_both_have_shut_down() {
+    for (first, second, gap) in [
+        ("a", "b", HOP),
+        ("a", "b", 4 * SECOND),
+        ("b", "a", HOP),
+        ("b", "a", FAILOVER),
+    ] {
+        let mut plant = broker_on_a();
+        shut_down(&mut plant, first);
+        plant.world.run(gap);
+        shut_down(&mut plant, second);
+        plant.run(FAILOVER);
+        plant.cut_power();
+        plant.boot("a");
+        plant.start_program("a");
+        plant.run(AFTER + FAILOVER);
+        assert_eq!(plant.running(), ["a"], "{first} first, by {gap:?}");
+    }
+}
+
+#[test]
+fn only_a_peer_that_stays_gets_a_waiver() {
+    for stays in [true, false] {
+        let mut plant = broker_on_a();
+        shut_down(&mut plant, "a");
+        if !stays {
+            // Its services take long to stop.
+            plant
+                .world
+                .step(&name("b"), vec![Input::SetInterest(Interest::Stopping)]);
+        }
+        plant.run(FAILOVER);
+        plant.world.stop_broker();
+        plant.run(2 * AFTER);
+        assert_eq!(plant.running() == ["b"], stays);
+        plant.kill("b");
+        plant.world.start_broker();
+        plant.boot("a");
+        plant.run(AFTER + FAILOVER);
+        assert_eq!(take_overs(&plant, "a"), usize::from(!stays));
+    }
+}
+
+#[test]
+fn the_last_member_needs_no_broker() {
+    for time in [Some(AFTER), None] {
+        let mut plant = pair_with(Tiebreaker::Broker, false, [time; 2]);
+        plant.kill("a");
+        plant.run(FAILOVER);
+        let remove = crate::MemberOperation::Remove("a".to_owned());
+        plant
+            .world
+            .submit("b", super::mishaps::change(remove), SECOND);
+        plant.run(SECOND);
+        let starts = plant.starts.len();
+        plant.world.stop_broker();
+        plant.run(2 * AFTER);
+        assert_eq!(
+            (plant.sole_runner(), plant.starts.len()),
+            ("b".to_owned(), starts)
+        );
+        reboot(&mut plant, "b");
+        plant.run(AFTER - SECOND);
+        assert_eq!(plant.sole_runner(), "b");
+    }
+}
+
+#[test]
+fn a_founder_works_without_the_broker_but_waits_for_it_after_a_start() {
+    let mut plant = Plant::empty();
+    let disk = plant.empty_disk("a", |config| {
+        (config.tiebreaker, config.take_over_after) = (Some(Tiebreaker::Broker), Some(AFTER));
+    });
+    plant.boot_from(disk);
+    plant.run(FAILOVER);
+    plant.world.stop_broker();
+    plant.run(2 * AFTER);
+    assert_eq!(
+        (plant.sole_runner(), plant.starts.len()),
+        ("a".to_owned(), 1)
+    );
+    reboot(&mut plant, "a");
+    plant.run(AFTER);
+    assert_eq!(plant.running(), NOWHERE);
+    plant.run(2 * FAILOVER);
+    assert_eq!(plant.sole_runner(), "a");
 }

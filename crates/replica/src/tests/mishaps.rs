@@ -50,7 +50,7 @@ fn observe(world: &mut World, who: &str) {
     world.run(3 * SECOND);
 }
 
-fn change(step: MemberOperation) -> Operation {
+pub(super) fn change(step: MemberOperation) -> Operation {
     let (members, settings) = (vec![step], None);
     Operation::Change(Change { members, settings }, None)
 }

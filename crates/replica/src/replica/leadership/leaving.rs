@@ -2,17 +2,15 @@
 
 use raft::{NodeKey, Role, Time};
 
+use crate::pair::Pair;
 use crate::replica::{Effect, Event, Phase, Replica, StopReason, TransferReason};
 
 impl Replica {
     /// Stops once another node leads, or if none takes over in time.
     pub(crate) fn leave(&mut self) {
-        if self
-            .raft
-            .as_ref()
-            .is_some_and(|raft| raft.partner().is_some())
-        {
-            self.with_pair(|pair, node, _| pair.on_leave(node));
+        self.with_pair(|pair, node, _| pair.on_leave(node));
+        if self.pair.as_ref().is_some_and(Pair::delays_leave) {
+            return;
         }
         if self.role() != Some(Role::Leader) || self.older_build().is_some() {
             let needs_leader = self.has_online_partner() || self.is_scaling_down();
@@ -92,6 +90,9 @@ impl Replica {
 
     /// A leader that is about to stop does so once another node leads, or the time is up.
     pub(crate) fn check_leaving(&mut self) {
+        if !self.has_stopped() && self.pair.as_ref().is_some_and(Pair::delays_leave) {
+            self.leave();
+        }
         if self.phase == Phase::Running && self.transfers.postponed_until.is_some() {
             self.seek_successor();
         }
