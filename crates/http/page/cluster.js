@@ -48,10 +48,13 @@ export function drawSummary(view) {
 
 const capitalised = (text) => text[0].toUpperCase() + text.slice(1);
 
-function drawVerdict({ cluster, isLive, unknown }) {
+function drawVerdict({ cluster, problems = [], isLive, unknown }) {
   const level = isLive ? cluster.level : "unknown";
   const word = { ok: "OK: ", degraded: "Degraded: ", down: "Down: " }[level];
-  const text = !isLive ? `Unknown: ${unknown}` : word ? word + cluster.text : capitalised(cluster.text);
+  // The list below states the problems.
+  const isListed = problems.some((problem) => level === "degraded" || problem.text === cluster.text);
+  const reason = isListed ? `${problems.length} ${problems.length === 1 ? "problem" : "problems"}` : cluster.text;
+  const text = !isLive ? `Unknown: ${unknown}` : word ? word + reason : capitalised(cluster.text);
   write(find("#verdict"), text.replace(/`([^`]+)`/g, "$1")).dataset.level = level;
   find("#health").dataset.level = level;
   const survives = isLive && cluster.survives;

@@ -26,7 +26,7 @@ function draw(...parts) {
     view.unknown = !view.isLive ? "this page has no connection to its server" : view.known ? null : "no majority of the voters has answered";
     if (view.isLive && view.cluster?.connected === false) view.unknown = "no broker is reachable from here";
     if (any("cluster", "services", "operator", "known")) drawServices(view);
-    if (any("cluster", "timeline", "services", "operator", "known")) drawSummary(view);
+    if (any("cluster", "problems", "timeline", "services", "operator", "known")) drawSummary(view);
     if (any("cluster", "known")) drawConsumers(view);
     if (any("problems", "known")) drawProblems(view);
     if (any("nodes", "known")) drawNodes(view);

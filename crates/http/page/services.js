@@ -12,12 +12,6 @@ const PATIENCE = 60_000;
 /** The moves that were ordered on this page, by service: { to, at, hasArrived, before: the time of the move before }. */
 const moves = new Map();
 
-const ADVICE = {
-  down: "It starts as soon as one of its machines is ready.",
-  stopped: "An operator has stopped it. To run it again: mqraft service start",
-  blocked: "Fix the cause, then: mqraft service start",
-};
-
 export function drawServices(view) {
   const { services = [], unknown } = view;
   keepHistories(services);
@@ -66,14 +60,9 @@ function drawService(service, view) {
   tile.append(place);
   if (service.since_ms !== null) tile.append(make("p", { class: "since quiet" }));
   tile.append(make("p", { class: "outcome", role: "status" }));
-  if (service.why) tile.append(make("p", { class: "why" }, ...prose(service.why)));
   tile.append(make("pre", { class: "last-error" }));
-  // The first problem of a service that should work and does not is its state, which the badge shows.
-  const problems = service.problems.slice(service.works || state === "stopped" ? 0 : 1);
-  for (const problem of problems) tile.append(make("p", { class: "why" }, ...prose(`It ${problem}`)));
   for (const note of fileNotes(service)) tile.append(make("p", { class: "advice" }, ...prose(note)));
-  const advice = service.is_paused && machine !== null ? "After the maintenance: mqraft service resume" : ADVICE[state];
-  if (advice) tile.append(make("p", { class: "advice" }, advice));
+  if (state === "stopped" && machine === null) tile.append(make("p", { class: "advice" }, "An operator has stopped it. To run it again: mqraft service start"));
   tile.append(drawFacts(service));
   if (service.operator) tile.append(drawOrders(service) ?? "");
   return tile;
@@ -81,25 +70,20 @@ function drawService(service, view) {
 
 /**
  * The warnings about a service's files.
- * @param {{ name: string, files_behind?: { machine: string, copied_ms: number | null, accepted: boolean },
- *   files_warnings?: string[], files_set_aside?: { machine: string, path: string }[] }} service
+ * @param {{ files_warnings?: string[], files_set_aside?: { machine: string, path: string }[] }} service
  * @returns {string[]}
  */
-function fileNotes({ name, files_behind: behind, files_warnings: warnings = [], files_set_aside: setAside = [] }) {
-  const notes = [
+function fileNotes({ files_warnings: warnings = [], files_set_aside: setAside = [] }) {
+  return [
     ...warnings.map((text) => `Warning: ${text}`),
     ...setAside.map(({ machine, path }) => `${machine} has set aside files that the copy lacked, in ${path}`),
   ];
-  if (!behind) return notes;
-  const old = behind.copied_ms === null ? "without a copy" : `on the copy from ${new Date(behind.copied_ms).toLocaleString()}`;
-  const way = behind.accepted ? `Another machine may start ${old}.` : `To let another machine start ${old}: mqraft service accept-copy ${name}`;
-  return [`Only ${behind.machine} has the newest files. ${way}`, ...notes];
 }
 
-function drawFacts({ addresses = [], copied_ms: hasCopy, standbys, target, last_move: move, drill }) {
+function drawFacts({ addresses = [], copied_ms: hasCopy, problems, standbys, target, last_move: move, drill }) {
   const items = standbys.map(({ machine, state, why, last_ran_ms: ran }) => make("li", { "data-state": state },
     make("span", { class: "name" }, machine), " ", make("span", { class: "state" }, state),
-    why ? make("span", { class: "quiet" }, ...prose(`: ${why}`)) : null,
+    why && !problems.some((problem) => problem.includes(why)) ? make("span", { class: "quiet" }, ...prose(`: ${why}`)) : null,
     make("span", { class: "ran quiet" }, ran === undefined ? "no run on record" : `last ran it at ${clock(ran)}`)));
   const facts = [];
   if (addresses.length) facts.push([addresses.length > 1 ? "Addresses" : "Address", make("span", { class: "addresses" }, addresses.join(", "))]);

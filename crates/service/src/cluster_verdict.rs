@@ -79,7 +79,7 @@ pub struct ClusterVerdict {
     pub reason: String,
     /// All problems, most serious first. Empty if the level is [`Level::Ok`].
     pub problems: Vec<Problem>,
-    /// A weakness that is no problem, because no standby depends on it.
+    /// A weakness of the way the site was set up, which does not lower the level.
     pub advice: Option<Problem>,
     /// The losses that are survived; `None` while the cluster is down.
     pub survival: Option<Survival>,
@@ -323,7 +323,7 @@ impl ClusterFacts {
             // The missing voter explains why no further loss is survived.
             Some(_) if is_alone || !voters.absent.is_empty() => return findings,
             Some(_) => {
-                findings.extend(site.useless_standbys());
+                findings.extend(site.failover_faults());
                 return findings;
             }
         };

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use crate::fault::ServiceProblem;
 use crate::record::CandidateRecord;
-use crate::status::{ServiceState, ServiceStatus, StandbyState};
+use crate::status::{ServiceState, ServiceStatus, Standby, StandbyState};
 use crate::view::ServiceView;
 
 impl ServiceStatus {
@@ -35,14 +35,22 @@ impl ServiceView {
         {
             status.add_problems([ServiceProblem::FilesNotCopied { cause: why.clone() }]);
         }
+        // Without a ready standby, another problem lists the cause of each.
+        let lists_standbys = (status.state.works() || status.state == ServiceState::Down)
+            && !status.standbys.iter().any(Standby::is_ready);
+        let causes = status.standbys.iter().filter_map(|it| it.why.clone());
+        let listed: Vec<String> = causes.filter(|_| lists_standbys).collect();
         for CandidateRecord {
             machine, troubles, ..
         } in self.candidates.values()
         {
             status.add_problems(
-                troubles.iter().map(|why| {
-                    ServiceProblem::other(format!("has trouble on {machine}"), Some(why))
-                }),
+                troubles
+                    .iter()
+                    .filter(|why| !listed.contains(why))
+                    .map(|why| {
+                        ServiceProblem::other(format!("has trouble on {machine}"), Some(why))
+                    }),
             );
         }
         let Some(holder) = self.queue.first().filter(|_| status.state.works()) else {

@@ -154,7 +154,7 @@ impl<'a> Site<'a> {
                 first.name,
                 more.len()
             )),
-            _ if survival.unconfirmed.is_empty() => None,
+            _ if survival.unconfirmed.is_empty() => self.weakness().map(|it| it.summary),
             (_, Some(old)) => Some(format!(
                 "unconfirmed while {} runs an earlier release",
                 old.status.node
@@ -234,8 +234,37 @@ impl<'a> Site<'a> {
         findings
     }
 
+    /// The faults that would keep a standby from taking over.
+    pub(super) fn failover_faults(&self) -> Vec<Finding> {
+        self.useless_standbys(|it| !self.is_by_design(it))
+    }
+
+    /// Why a standby could not take over, although the site works as it was set up.
+    fn weakness(&self) -> Option<Problem> {
+        let findings = self.useless_standbys(|it| self.is_by_design(it));
+        findings.into_iter().next().map(|it| it.problem)
+    }
+
+    /// Whether an obstacle follows from the site's layout and settings, rather than from a fault.
+    fn is_by_design(&self, obstacle: Obstacle) -> bool {
+        let nodes = &self.facts.nodes;
+        let is_layout = match obstacle {
+            Obstacle::SharedMachine => true,
+            // With a tiebreaker or a third node, a vote is missing.
+            Obstacle::Votes => {
+                nodes.len() == 1 || nodes.len() == 2 && nodes.iter().all(|it| it.pair.is_none())
+            }
+            // Three voters with direct paths need the broker only if a path is broken.
+            Obstacle::Broker => {
+                self.voters <= 2 || nodes.iter().any(|it| it.direct_peers.is_none())
+            }
+            Obstacle::Path | Obstacle::Tiebreaker | Obstacle::Service | Obstacle::Unknown => false,
+        };
+        is_layout && self.facts.missing_nodes().is_empty()
+    }
+
     /// The reasons why a service with standbys would stop with one of its machines.
-    pub(super) fn useless_standbys(&self) -> Vec<Finding> {
+    fn useless_standbys(&self, counts: impl Fn(Obstacle) -> bool) -> Vec<Finding> {
         let mut machines = Vec::new();
         // A standby that is offline has a problem of its own.
         let is_there = |standby: &Standby| standby.state != StandbyState::Offline;
@@ -248,7 +277,7 @@ impl<'a> Site<'a> {
         }
         let (mut examined, mut findings) = (BTreeSet::new(), Vec::<Finding>::new());
         for machine in machines.into_iter().filter(|it| examined.insert(*it)) {
-            let (headline, remedy) = match self.obstacle(&[machine]) {
+            let (headline, remedy) = match self.obstacle(&[machine]).filter(|it| counts(*it)) {
                 Some(Obstacle::SharedMachine) => (
                     format!(
                         "{} run on one machine",
@@ -284,7 +313,8 @@ impl<'a> Site<'a> {
     pub(super) fn advice(&self) -> Option<Problem> {
         let is_weak = self.voters <= 2 && self.facts.nodes.len() > 1 && !self.is_pair();
         let summary = format!("if {} fails, writes stop", self.online.join(" or "));
-        is_weak.then(|| Problem::new(summary, self.remedy_for_votes()))
+        self.weakness()
+            .or_else(|| is_weak.then(|| Problem::new(summary, self.remedy_for_votes())))
     }
 
     fn remedy_for_votes(&self) -> String {

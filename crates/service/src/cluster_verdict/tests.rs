@@ -144,7 +144,7 @@ fn a_machine_is_lost_with_everything_that_it_hosts() {
     let on_both = on_both.broker_on("a").broker_on("b");
     let on_one_machine =
         |facts: ClusterFacts, name| facts.reporting(name, |it| it.machine = Some(0));
-    // The site, the losses that it survives, and words of the remedy if it is degraded.
+    // The site, the losses that it survives, and words of the remedy for its fault or weakness.
     let table = [
         (site("a").serving("a").broker_on("a"), "", None),
         (site("a b"), "", None),
@@ -234,12 +234,12 @@ fn a_machine_is_lost_with_everything_that_it_hosts() {
         let verdict = facts.verdict(0);
         let may_fail = verdict.survival.as_ref().unwrap().may_fail.join(" ");
         assert_eq!(may_fail, survived, "row {row}: {verdict:?}");
-        assert_eq!(
-            verdict.level == Level::Ok,
-            remedy.is_none(),
+        assert!(
+            remedy.is_some() || verdict.level == Level::Ok,
             "row {row}: {verdict:?}"
         );
-        let has_remedy = |words| verdict.problems[0].remedy.contains(words);
+        let first = verdict.problems.first().or(verdict.advice.as_ref());
+        let has_remedy = |words| first.unwrap().remedy.contains(words);
         assert!(remedy.is_none_or(has_remedy), "row {row}: {verdict:?}");
     }
 }
@@ -254,7 +254,7 @@ fn the_line_names_the_losses() {
         ),
         (
             pair().broker_on("a"),
-            "survives: the loss of b, with the broker as tiebreaker, and not that of a",
+            "survives: the loss of b, with the broker as tiebreaker, and not that of a (the broker runs on a, and fails with it)",
         ),
         (trio(), "survives: the loss of a or b or c"),
         (site("a b c d e"), "survives: the loss of any 2 voters"),
@@ -388,5 +388,40 @@ fn failed_work_is_never_ok() {
         });
         let verdict = facts.verdict(0).to_string();
         assert!(verdict.starts_with(expected), "{verdict}");
+    }
+}
+
+#[test]
+fn a_site_that_works_as_it_was_set_up_is_ok_until_something_breaks() {
+    let home = || pair().direct().broker_on("a");
+    for mut facts in [
+        home(),
+        site("a b").serving("a b"),
+        trio().broker_on("a"),
+        trio().reporting("c", |it| it.machine = Some(0)),
+    ] {
+        let verdict = facts.verdict(0);
+        assert_eq!(verdict.level, Level::Ok, "{verdict:?}");
+        let line = verdict.survival.unwrap().to_string();
+        assert!(line.contains(&verdict.advice.unwrap().summary), "{line}");
+        facts.services = Some(vec![ServiceView::default().status("door")]);
+        assert_eq!(facts.verdict(0).level, Level::Degraded);
+    }
+    let mut without_third = site("a b c").serving("a b").without("c");
+    without_third
+        .nodes
+        .iter_mut()
+        .for_each(|it| it.status.voters.truncate(2));
+    for facts in [
+        without_third,
+        home().with("a", |it| it.pair.as_mut().unwrap().is_ready = false),
+        home().paths(|from, _| from == "a", |it| it.brokers = 0),
+        home().reporting("b", |it| it.paths.as_mut().unwrap().misses_flag = true),
+        trio()
+            .broker_on("a")
+            .direct()
+            .paths(|from, _| from == "b", |it| it.is_direct = false),
+    ] {
+        assert_eq!(facts.verdict(0).level, Level::Degraded, "{facts:?}");
     }
 }

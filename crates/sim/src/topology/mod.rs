@@ -125,16 +125,19 @@ impl Layout {
         }
     }
 
-    /// Whether the site is built as the manual recommends.
     fn is_sound(&self) -> bool {
+        self.faults.is_empty() && self.is_well_built()
+    }
+
+    /// Whether the site is built as the manual recommends.
+    fn is_well_built(&self) -> bool {
         let hosts_service = |it: &Settings| it.machine == self.broker && !it.is_witness;
         let is_broker_apart = !self.nodes.iter().any(hosts_service);
         let all = |has: fn(&Settings) -> bool| self.nodes.iter().all(has);
-        self.faults.is_empty()
-            && match self.nodes[..] {
-                [_, _, third] => third.machine == 2 && (is_broker_apart || all(|it| it.has_direct)),
-                _ => is_broker_apart && all(|it| it.tiebreaker.is_some()),
-            }
+        match self.nodes[..] {
+            [_, _, third] => third.machine == 2 && (is_broker_apart || all(|it| it.has_direct)),
+            _ => is_broker_apart && all(|it| it.tiebreaker.is_some()),
+        }
     }
 }
 
@@ -174,8 +177,9 @@ fn try_promises(seed: u64) -> usize {
             "{story}: a sound site raises an alarm: {verdict:?}"
         );
         let is_covered = network.working().is_some_and(|it| may_fail.contains(&it));
+        let is_weak = verdict.advice.is_some() && !layout.is_well_built();
         assert!(
-            is_covered || !is_ok,
+            is_covered || !is_ok || is_weak && network.working().is_some(),
             "{story}: it is ok, and promises no failover: {verdict:?}"
         );
         promised.extend(may_fail);

@@ -117,12 +117,11 @@ fn all_five_interfaces_agree() {
     bench.ask_ok("service undrain a");
 
     let _standby = bench.launch("run --name door --id b -- sleep 600");
-    expect_everywhere(
-        &bench,
-        port,
-        "degraded",
-        "no standby can take over if a fails",
-    );
+    eventually!(|| bench
+        .ask("status")
+        .stdout
+        .contains("note: no standby can take over"));
+    expect_everywhere(&bench, port, "ok", "2 of 2 voters online");
     bench
         .ask("status")
         .assert_stdout_has("give both machines `--tiebreaker broker`");

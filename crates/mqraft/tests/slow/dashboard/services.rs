@@ -70,7 +70,8 @@ fn a_fault_comes_first_and_a_lost_server_makes_all_unknown() {
     let _fails = offer(&bench, "zigbee", "site-b", "false");
     browser.await_text(".service[data-level=down]:first-child", "zigbee", PATIENCE);
     let verdict = "#verdict[data-level=degraded]";
-    browser.await_text(verdict, "Degraded: service \"zigbee\" is failing", PATIENCE);
+    browser.await_text(verdict, "Degraded: 1 problem", PATIENCE);
+    browser.await_text("#problems", "service \"zigbee\" is failing", PATIENCE);
     let is_first = "return document.querySelector('#health').getBoundingClientRect().top < 100";
     assert_eq!(
         browser.run(is_first),
@@ -149,6 +150,8 @@ fn an_operator_pauses_restarts_and_resumes_a_service() {
     browser.await_text(".service .badge", "running", PATIENCE);
     order(&browser, "pause");
     browser.await_text(".service[data-level=degraded] .badge", "paused", PATIENCE);
+    browser.await_text("#problems", "is paused", PATIENCE);
+    assert_eq!(browser.text("main").matches("is paused").count(), 1);
     order(&browser, "restart");
     site.expect_soon(|| site.log().matches("program started").count() == 2);
     order(&browser, "resume");

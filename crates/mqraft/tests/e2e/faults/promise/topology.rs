@@ -271,8 +271,9 @@ fn round(seed: u64) -> [&'static str; 2] {
     let status = plant.status(rng.usize(..=layout.machines));
     let (promised, holder) = (promised(&status), &status["services"][0]["machine"]);
     let holder = holder.is_string().then(|| number_of(holder));
+    let is_weak = !status["advice"].is_null() && !layout.is_sound();
     assert!(
-        status["verdict"] != "ok" || holder.is_some_and(|it| promised.contains(&it)),
+        status["verdict"] != "ok" || holder.is_some_and(|it| is_weak || promised.contains(&it)),
         "{story}: it is ok, and promises no failover: {status}"
     );
     let kind = match (layout.fault, layout.is_sound()) {
