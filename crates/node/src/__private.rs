@@ -15,7 +15,7 @@ pub use crate::runtime::abandoned::remove_abandoned;
 pub use crate::runtime::default_dir::dir_named;
 pub use crate::runtime::fence::fence_process_group;
 #[cfg(all(unix, feature = "sync-dir"))]
-pub use crate::service::files::{Pause, Program, choose_files, mark_added};
+pub use crate::service::files::{Pause, PlannedChoice, Program, mark_added, size_warning};
 pub use crate::service::resources::ServiceResources;
 pub use crate::terms::{Language, in_own_terms};
 pub use ::integrations::{Data, MAX_REQUEST as MAX_JSON_REQUEST, TransactionDocument};

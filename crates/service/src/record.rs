@@ -7,6 +7,7 @@ use replica::{DRAINS, LeaseId, SERVICES};
 use serde::{Deserialize, Serialize};
 
 use crate::definition::Definition;
+use crate::files::OwnFiles;
 
 /// The default priority of a candidate.
 pub const DEFAULT_PRIORITY: u32 = 100;
@@ -21,6 +22,10 @@ pub enum ServiceKey<'a> {
     Candidate(LeaseId),
     /// The priority of a machine that has been a candidate. It outlasts the machine.
     Machine(&'a str),
+    /// A [`Choice`](crate::files::Choice) of files, under the lease of the command that makes it.
+    Choice,
+    /// The [`InstalledCode`](crate::files::InstalledCode) that its copy leaves out.
+    Code,
     /// The [`Custody`](crate::files::Custody) of its files.
     Custody,
     /// The [`DrillRecord`](crate::DrillRecord) of the last drill.
@@ -55,6 +60,8 @@ impl<'a> ServiceKey<'a> {
         let rest = match self {
             ServiceKey::Candidate(lease) => format!("candidate/{:016x}", lease.0),
             ServiceKey::Machine(machine) => format!("machine/{machine}"),
+            ServiceKey::Choice => "files-choice".to_owned(),
+            ServiceKey::Code => "files-code".to_owned(),
             ServiceKey::Custody => "files".to_owned(),
             ServiceKey::Drill => "drill".to_owned(),
             ServiceKey::Excludes => "files-exclude".to_owned(),
@@ -270,6 +277,9 @@ pub struct FilesRecord {
     /// The folder with the directories that were set aside, and their number.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub set_aside: Option<(String, usize)>,
+    /// A standby's files, if they are neither the service's nor an earlier state of them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub own_files: Option<OwnFiles>,
 }
 
 /// The part of a [`CandidateRecord`] that answers the orders to restart, pause and resume.

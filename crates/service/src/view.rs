@@ -240,7 +240,7 @@ impl ServiceView {
                 self.custody = serde_json::from_slice(value).ok();
                 self.custody_revision = pair.modified;
             }
-            Some(ServiceKey::Excludes) | None => {}
+            Some(ServiceKey::Choice | ServiceKey::Code | ServiceKey::Excludes) | None => {}
         }
     }
 }

@@ -132,9 +132,7 @@ impl AddArgs {
         let (mut notes, next) = (applied.lines, self.command_line(|key| key != PRIORITY));
         notes.extend(self.surroundings(&file).await);
         notes.extend(self.shared_account());
-        if applied.is_reloaded {
-            notes.extend(service_choice::warning(context, &self.name).await);
-        }
+        notes.extend(service_choice::warning(context, &self.name, applied.is_reloaded).await);
         let text = || {
             let mut lines = vec![format!("added to {}:", path.display())];
             lines.extend(section.lines().map(|line| format!("  {line}")));

@@ -10,7 +10,7 @@ use daemon::settings::ConnectionArgs;
 use raft_over_mqtt::service::{StoredFile, StoredFileKind, StoredFiles};
 use serde_json::{Map, Value, json};
 
-use super::service_choice::{Choice, choose};
+use super::service_choice::ChoiceArgs;
 use crate::context::Context;
 use crate::output::{self, printable};
 use crate::status::service_table::{ago, now_ms};
@@ -26,25 +26,18 @@ pub(crate) struct FilesArgs {
     /// Takes the copy as it was before the service last moved to another machine.
     #[arg(long)]
     previous: bool,
-    /// Chooses which files count, on a machine that had other files when the service was added there.
-    #[arg(long = "use", value_name = "WHICH", conflicts_with_all = ["to", "previous"])]
-    choice: Option<Choice>,
+    #[command(flatten)]
+    choosing: ChoiceArgs,
     #[command(flatten)]
     connection: ConnectionArgs,
 }
 
 impl FilesArgs {
     pub(crate) async fn run(self, context: &Context) -> Result<(), Failure> {
-        if let Some(choice) = self.choice {
-            return choose(
-                context,
-                &context.kv(self.connection).await?,
-                &self.name,
-                choice,
-            )
-            .await;
-        }
         let (cluster, name) = (context.client(self.connection).await?.into(), &self.name);
+        if self.choosing.choice.is_some() {
+            return self.choosing.run(context, &cluster, name).await;
+        }
         let copy = match &self.to {
             to if self.previous => StoredFiles::previous(&cluster, name, to.as_deref()).await?,
             Some(to) => StoredFiles::fetch(&cluster, name, to).await?,

@@ -59,11 +59,10 @@ impl SetArgs {
         let mut applied = file
             .apply(&text, true, "the service is not changed")
             .await?;
-        if applied.is_reloaded && keys.iter().any(|(key, _)| key == "sync-dir") {
-            applied
-                .lines
-                .extend(super::service_choice::warning(context, &self.name).await);
-        }
+        let is_new = applied.is_reloaded && keys.iter().any(|(key, _)| key == "sync-dir");
+        applied
+            .lines
+            .extend(super::service_choice::warning(context, &self.name, is_new).await);
         let next = self.for_other_machines(&keys);
         let text = || {
             let first = match text == file.text {

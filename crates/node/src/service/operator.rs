@@ -286,7 +286,11 @@ impl Kv {
         )))
     }
 
-    async fn amend_order(&self, name: &str, amend: impl Fn(&mut ServiceOrder)) -> Result<()> {
+    pub(super) async fn amend_order(
+        &self,
+        name: &str,
+        amend: impl Fn(&mut ServiceOrder),
+    ) -> Result<()> {
         let order = self.give_order(name, |order, _| {
             amend(order);
             Ok(())

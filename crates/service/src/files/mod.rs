@@ -14,10 +14,13 @@
 //! - `custody` records which machine has the newest files. `placement` and `status` read that
 //!   record, and `missed` updates it after a timed take-over.
 //! - `takeover` decides whether a newly active machine keeps its files, restores the copy or waits.
-//! - `excludes` and `patterns` define which files are left out.
+//! - `excludes` and `patterns` define which files are left out, and `code` tracks the installed code among them.
+//! - `choice` lets an operator choose between a standby's files and the service's.
 //! - `pace` schedules copies.
 //! - `window` limits the bytes in flight, so that a copy does not delay the claim's renewals.
 
+mod choice;
+mod code;
 mod custody;
 mod excludes;
 mod head;
@@ -30,6 +33,8 @@ mod status;
 mod takeover;
 mod window;
 
+pub use choice::{Choice, OwnFiles};
+pub use code::InstalledCode;
 pub use custody::{Behind, Custody, Proof};
 pub use excludes::Excludes;
 pub use head::{FileKeys, Head, Writer};

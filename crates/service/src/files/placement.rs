@@ -18,8 +18,8 @@ pub struct FilesReport {
     pub unwritable: Option<String>,
     /// See [`Evidence::is_left_behind`](super::Evidence::is_left_behind).
     pub is_left_behind: bool,
-    /// See [`Wait::Choice`](super::Wait::Choice).
-    pub awaits_choice: bool,
+    /// See [`InstalledCode::missing`](super::InstalledCode::missing).
+    pub missing_code: Option<String>,
     /// The [`Evidence::shortfall`](super::Evidence::shortfall) of its latest takeover.
     pub shortfall: Option<&'static str>,
     /// It has found that no copy is stored.

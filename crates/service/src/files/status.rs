@@ -100,7 +100,7 @@ impl ServiceView {
         self.files_records().filter_map(of).collect()
     }
 
-    fn files_records(&self) -> impl Iterator<Item = (&str, &FilesRecord)> {
+    pub(super) fn files_records(&self) -> impl Iterator<Item = (&str, &FilesRecord)> {
         let records = self.candidates.values();
         records.filter_map(|record| Some((&*record.machine, record.files.as_ref()?)))
     }

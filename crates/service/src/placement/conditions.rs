@@ -70,6 +70,8 @@ pub(super) enum Source {
     CannotRestore,
     /// The disk of the directory is full or cannot be written.
     Unwritable,
+    /// The directory lacks installed code that is not copied.
+    MissingCode,
     /// The holder's files are no longer copied.
     CopyBehind,
     /// The directory has files that the service has gone on without.
@@ -142,6 +144,7 @@ impl Source {
             Source::FilesElsewhere => (E::EndsProgram, never,   false, R::Never,     F::Why),
             Source::CannotRestore  => (E::EndsProgram, never,   false, R::OnStandby, F::Why),
             Source::Unwritable     => (E::LowersRank,  soon,    true,  R::Never,     F::Obstacle),
+            Source::MissingCode    => (E::LowersRank,  soon,    true,  R::OnStandby, F::Obstacle),
             Source::CopyBehind     => (E::None,        never,   false, R::Never,     F::FilesFault),
             Source::NewerFiles     => (E::None,        never,   false, R::Never,     F::Troubles),
             Source::Interruptions  => (E::LowersRank,  at_once, true,  R::Never,     F::HolderTroubles),

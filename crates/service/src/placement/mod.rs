@@ -288,12 +288,18 @@ impl Placement {
             Source::Unwritable,
             unwritable.filter(|_| report.obstacle.is_none()),
         );
+        let missing_code = report.missing_code.as_deref();
+        self.set_condition(
+            Source::MissingCode,
+            missing_code.filter(|_| report.obstacle.is_none()),
+        );
+        let awaits_choice = report.record.own_files.is_some_and(|it| it.awaits_choice);
         self.set_condition(
             Source::NewerFiles,
             report
                 .is_left_behind
                 .then_some(LEFT_BEHIND)
-                .or(report.obstacle.as_deref().filter(|_| report.awaits_choice)),
+                .or(report.obstacle.as_deref().filter(|_| awaits_choice)),
         );
         self.files = Some(report);
     }

@@ -45,10 +45,7 @@ fn a_standby_that_lacks_the_program_is_listed_with_its_reason_until_it_has_it() 
         expect_status(&bench, "sleep: no such program");
         std::os::unix::fs::symlink("/bin/sleep", bench.path("sleep")).unwrap();
         // The standby is ready, and only the lack of a second voter is left.
-        expect_status(
-            &bench,
-            "\ndegraded: no standby can take over if gw-1 fails; ",
-        );
+        expect_status(&bench, "(no standby can take over if gw-1 fails)\nok: ");
         std::fs::remove_file(bench.path("sleep")).unwrap();
     }
     let forget = format!("service remove door --machine gw-2 {}", bench.insecure());
@@ -107,10 +104,7 @@ fn a_difference_is_named_without_its_value_and_so_is_a_new_name() {
         &(section("door", "2") + "may-differ = 'command'\npriority = 7"),
     );
     // Only the lack of a second voter is left.
-    expect_status(
-        &bench,
-        "\ndegraded: no standby can take over if gw-1 fails; ",
-    );
+    expect_status(&bench, "(no standby can take over if gw-1 fails)\nok: ");
     reload(&bench, &second, "gw-2", &section("gate", "1"));
     expect_status(
         &bench,
@@ -249,8 +243,18 @@ fn the_files_of_a_second_machine_wait_for_a_choice() {
                 "service files door --use {choice} --config {id}.toml"
             ))
         };
-        choose("gw-1").assert_stderr_has("has already run");
-        choose("gw-2").expect_exit(0);
+        if choice == "own" {
+            bench.ask_ok("service pause door");
+            choose("gw-2").expect_failure(1, "resume it first");
+            bench.ask_ok("service resume door");
+            // Earlier releases left this mark behind after a refusal.
+            bench.write("gw-2.files/.mqraft/keep", "");
+            bench.ask("service move door --to gw-2").expect_exit(1);
+        }
+        let chosen = choose(if choice == "own" { "gw-2" } else { "gw-1" }).expect_exit(0);
+        chosen.assert_stderr_has("the files on gw-2: 8 bytes");
+        chosen.assert_stdout_has(&format!("--use own --machine {loser}"));
+        choose("gw-2").expect_failure(1, "no files were changed");
         for id in ["gw-2", "gw-1"] {
             eventually!(
                 || bench.ask_ok("service list -o json").json()["services"][0]["survives"] == 1
@@ -260,4 +264,46 @@ fn the_files_of_a_second_machine_wait_for_a_choice() {
         }
         assert_eq!(read(&format!("{loser}.files/.mqraft/set-aside/1/db")), lost);
     }
+}
+
+#[test]
+fn a_standby_needs_the_excluded_code_and_a_choice_of_files_can_be_undone() {
+    let bench = Bench::start();
+    let nodes = ["gw-1", "gw-2"].map(|id| node(&bench, id, ""));
+    nodes[1].expect_log("following gw-1");
+    let make = |path: &str| std::fs::create_dir_all(bench.path(path)).unwrap();
+    let add = |id: &str, flags: &str| {
+        bench.write(&format!("{id}.files/flows"), id);
+        bench.run_ok(&format!(
+            "service add red --config {id}.toml --sync-dir {id}.files {flags} -- sleep 600"
+        ))
+    };
+    make("gw-1.files/node_modules/lamp");
+    let bundle = std::fs::File::create(bench.path("gw-1.files/node_modules/lamp/bundle"));
+    bundle.unwrap().set_len(40 << 20).unwrap();
+    add("gw-1", "--grace 1s").assert_stdout_has("the limit of 32 MiB");
+    bench.run_ok("service set red sync-exclude=node_modules/ --config gw-1.toml");
+    expect_status(&bench, "\nok: ");
+    make("gw-2.files/node_modules");
+    add("gw-2", "--grace 1s --sync-exclude node_modules/");
+    expect_status(&bench, "--use own");
+
+    // Only the move finds this obstacle, so the choice has to be withdrawn.
+    let choose = |id: &str| bench.ask(&format!("service files red --use own --machine {id}"));
+    choose("gw-2")
+        .expect_exit(1)
+        .assert_stderr_has("lacks node_modules/lamp");
+    expect_status(&bench, "--use own");
+    make("gw-2.files/node_modules/lamp");
+    for id in ["gw-2", "gw-1"] {
+        eventually!(|| choose(id).code == Some(0));
+        expect_status(&bench, "\nok: ");
+        bench.ask_ok(&format!("service files red --to {id}.copy"));
+        assert_eq!(
+            std::fs::read_to_string(bench.path(&format!("{id}.copy/flows"))).unwrap(),
+            id
+        );
+    }
+    make("gw-1.files/node_modules/fan");
+    expect_status(&bench, "gw-2 is unfit (its sync-dir lacks node_modules/fan");
 }

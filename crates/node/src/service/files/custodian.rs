@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raft::Time;
-use replica::{Action, Target};
+use replica::{Action, KeyRange, Target};
 use serde::de::DeserializeOwned;
 use service::files::{Behind, Custody, Pace};
 
@@ -141,20 +141,29 @@ impl Custodian {
         }
     }
 
-    /// Writes the record in place of `before`.
+    /// Writes the record in place of `before`. `choice` is the key and revision of a choice that this write uses up.
     pub(super) async fn replace(
         &mut self,
         fence: &Fence,
         before: &Versioned<Custody>,
+        choice: Option<(Bytes, u64)>,
     ) -> Result<()> {
         let unchanged =
             replica::Condition::equal(self.key.clone(), Target::Modified(before.modified));
         let record = self.custody.clone().after(before.record.as_ref());
         let put = Action::put(self.key.clone(), to_json(&record));
+        let (mut conditions, mut actions) = (vec![fence.condition(), unchanged], vec![put]);
+        if let Some((key, revision)) = choice {
+            conditions.push(replica::Condition::equal(
+                key.clone(),
+                Target::Modified(revision),
+            ));
+            actions.push(Action::Delete(KeyRange::Key(key)));
+        }
         if !fence
             .session()
             .kv()
-            .act([fence.condition(), unchanged], [put])
+            .act(conditions, actions)
             .await?
             .succeeded
         {
@@ -195,7 +204,7 @@ impl Custodian {
             self.custody.generation = generation;
         }
         let before = Versioned::read(fence.session().kv(), &self.key).await?;
-        self.replace(fence, &before).await
+        self.replace(fence, &before, None).await
     }
 
     /// `None` if the disk fails or is slow. The directory then proves less at the next takeover, which is safe.

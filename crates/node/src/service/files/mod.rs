@@ -16,6 +16,7 @@
 //! - At a failover, `survey.rs` gathers the facts that decide which files to use. `plan.rs` and `open_files.rs` plan
 //!   the restore, and `owners.rs` maps users and groups.
 //! - `evict.rs` frees space in the state, and `set_aside.rs` on the disk. `stored.rs` reads a copy for an operator.
+//! - `choice.rs` carries out an operator's choice of files, and `code.rs` finds installed code that is not copied.
 //!
 //! All disk access goes through `cap_std`, so a symbolic link cannot lead out of the directory.
 
@@ -23,6 +24,7 @@ mod anchor;
 mod blocking;
 mod choice;
 mod chunks;
+mod code;
 mod copier;
 mod custodian;
 mod download;
@@ -42,8 +44,8 @@ mod synced;
 mod tests;
 mod upload;
 
-pub use choice::{choose_files, mark_added};
+pub use choice::{PlannedChoice, mark_added};
 pub use exclude::ExcludePattern;
-pub use shadow::{Pause, Program};
+pub use shadow::{Pause, Program, size_warning};
 pub use stored::{StoredFile, StoredFileKind, StoredFiles};
 pub use synced::{SyncSettings, SyncedDir};

@@ -79,6 +79,15 @@ enum Unread {
     IsListed,
 }
 
+/// Returns why a directory is too large to be copied with these patterns, if it is. This blocks.
+pub fn size_warning(dir: &std::path::Path, exclude: &[String]) -> Option<String> {
+    let shadow = Shadow::new(dir.to_owned(), super::exclude::parse_all(exclude));
+    match shadow.list(&Root::open(dir).ok()?) {
+        Err(Error::Refused(why)) => Some(why),
+        _ => None,
+    }
+}
+
 impl Shadow {
     pub(super) fn new(path: PathBuf, exclude: Vec<ExcludePattern>) -> Shadow {
         Shadow {

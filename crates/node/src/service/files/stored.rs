@@ -147,7 +147,7 @@ impl StoredFiles {
     }
 }
 
-fn download(service: &str) -> Result<Download> {
+pub(super) fn download(service: &str) -> Result<Download> {
     Queue::check_name(service).map_err(Error::Refused)?;
     Ok(Download::new(service, SHORT_CLAIM))
 }

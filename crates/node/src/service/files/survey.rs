@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use service::files::{Content, Custody, Evidence, Local, Manifest, Proof, Takeover, Wait};
+use service::files::{
+    Choice, Content, Custody, Evidence, Local, Manifest, OwnFiles, Proof, Takeover, Wait,
+};
 
 use super::anchor::{create, mount_of, read_proof};
 use super::custodian::Versioned;
@@ -21,6 +23,8 @@ pub(super) struct Records {
     pub(super) asks_for_choice: bool,
     pub(super) copy: Option<Outline>,
     pub(super) custody: Versioned<Custody>,
+    /// An operator's choice about this machine's files.
+    pub(super) choice: Versioned<Choice>,
     /// The service's patterns.
     pub(super) exclude: Vec<String>,
     /// The patterns of the files about which the copy says nothing to this machine.
@@ -56,6 +60,7 @@ pub(super) struct Survey {
     pub(super) is_left_behind: bool,
     /// An operator has chosen this directory's files in place of the copy.
     pub(super) is_chosen: bool,
+    pub(super) own_files: Option<OwnFiles>,
     pub(super) shortfall: Option<&'static str>,
     pub(super) changes_hands: bool,
     pub(super) copied_ms: Option<u64>,
@@ -122,6 +127,11 @@ impl Survey {
             marker_ns: marks.marker_ns,
             is_unsaved: marks.is_unsaved,
             is_vouched_for: marks.is_vouched_for,
+            is_chosen: records
+                .choice
+                .record
+                .as_ref()
+                .is_some_and(|it| it.keeps_own),
             needs_choice: marks.needs_choice,
             is_outdated: root.stamp(OUTDATED).is_some(),
             proof: marks.proof.clone(),
@@ -162,7 +172,8 @@ impl Survey {
         }
         Ok(Survey {
             is_left_behind: evidence.is_left_behind(),
-            is_chosen: evidence.has_rival_files() && marks.is_vouched_for,
+            is_chosen: local.is_chosen && takeover == Ok(Takeover::Keep),
+            own_files: evidence.own_files(),
             shortfall: evidence.shortfall(),
             needs: match takeover {
                 Ok(Takeover::Keep) | Err(_) => Needs::default(),

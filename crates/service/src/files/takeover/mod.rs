@@ -15,6 +15,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use super::choice::OwnFiles;
 use super::custody::{Behind, Custody, Proof};
 use super::head::{Head, Writer};
 use super::manifest::{Content, Manifest, parent};
@@ -37,6 +38,8 @@ pub struct Local {
     pub is_outdated: bool,
     /// An operator has said that its files count as they are.
     pub is_vouched_for: bool,
+    /// A [`Choice`](super::Choice) of its files is in force.
+    pub is_chosen: bool,
     /// Its files were there before the service, and only an operator may give them up.
     pub needs_choice: bool,
     /// The service was added again to a directory that it had used, and a user may have put files there.
@@ -125,12 +128,11 @@ impl Evidence<'_> {
         if self.local.is_vouched_for && self.own_custody().is_some() {
             return Ok(Takeover::Keep);
         }
+        if self.local.is_chosen && self.local.manifest.has_files() {
+            return Ok(Takeover::Keep);
+        }
         if self.has_rival_files() {
-            return self
-                .local
-                .is_vouched_for
-                .then_some(Takeover::Keep)
-                .ok_or(Wait::Choice);
+            return Err(Wait::Choice);
         }
         let is_unknown = self.copy.is_none() && self.custody.is_none();
         if is_unknown
@@ -180,8 +182,19 @@ impl Evidence<'_> {
             .or(ran_on.first().copied());
         let is_added_again = self.local.is_added
             && last != Some(self.machine)
-            && (self.local.is_vouched_for || self.against_copy() != Takeover::Replace);
+            && self.against_copy() != Takeover::Replace;
         (is_new || is_added_again) && !self.accepts_stale && !ran_on.is_empty() && self.differs()
+    }
+
+    /// The files that an operator could choose in place of the service's.
+    pub fn own_files(&self) -> Option<OwnFiles> {
+        let takeover = self.takeover();
+        let awaits_choice = takeover == Err(Wait::Choice);
+        (awaits_choice || takeover == Ok(Takeover::SetAside) && self.differs()).then(|| OwnFiles {
+            bytes: self.local.manifest.size(),
+            modified_ms: self.local.manifest.modified_ms(),
+            awaits_choice,
+        })
     }
 
     /// Whether another machine has run the service since, and has other files. The directory remembers that, because

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::StandbyState;
-use crate::files::Behind;
+use crate::files::{Behind, OwnFiles};
 
 impl Plant {
     /// `a` holds the service, and has written this record.
@@ -183,4 +183,50 @@ fn a_drill_fails_and_returns_if_the_files_did_not_arrive() {
     );
     assert_eq!(plant.starts, "aba");
     assert_eq!(plant.status().drill.unwrap().legs[1].failure, None);
+}
+
+#[test]
+fn a_choice_is_planned_only_if_it_can_take_effect_now() {
+    let plan = |plant: &Plant, machine, wants_own| {
+        let planned = plant.keys.view(NAME).plan_choice(machine, wants_own);
+        planned.map(|(choice, _)| (choice.machine, choice.keeps_own))
+    };
+    let mut plant = Plant::with_custody(None);
+    assert!(plan(&plant, "b", true).is_err() && plan(&plant, "b", false).is_err());
+    plant.report("b", |it| {
+        it.obstacle = Some("other files".into());
+        it.record.own_files = Some(OwnFiles {
+            awaits_choice: true,
+            ..OwnFiles::default()
+        });
+    });
+    assert_eq!(
+        plant.status().problems,
+        ["has no ready standby: b is unfit (other files)"]
+    );
+    assert_eq!(plan(&plant, "b", true), Ok(("b".into(), true)));
+    for (machine, wants_own) in [("a", true), ("a", false), ("b", false), ("laptop", false)] {
+        assert_eq!(plan(&plant, machine, wants_own), Ok(("b".into(), false)));
+    }
+    let refusal = |plant: &Plant, machine| plan(plant, machine, true).unwrap_err();
+    assert!(refusal(&plant, "laptop").contains("--machine b"));
+    plant.record_custody(Some(Behind::default()));
+    assert!(refusal(&plant, "b").contains("accept-copy"));
+    plant.put(ServiceKey::drain("b"), &"", LeaseId::NONE);
+    plant.settle();
+    assert!(refusal(&plant, "b").contains("undrain"));
+    plant.order(true, None);
+    assert!(refusal(&plant, "b").contains("start it"));
+}
+
+#[test]
+fn a_standby_that_lacks_code_is_unfit_but_remains_the_last_resort() {
+    let mut plant = Plant::with_custody(None);
+    plant.report("b", |it| it.missing_code = Some("no add-on".into()));
+    assert_eq!(plant.status().standbys[0].state, StandbyState::Unfit);
+    assert!(plant.keys.view(NAME).plan_drill(0).is_err());
+    plant.power_off("a");
+    plant.run(60 * SECOND);
+    assert_eq!(plant.status().machine.unwrap(), "b");
+    assert!(plant.status().problems.concat().contains("no add-on"));
 }

@@ -110,6 +110,7 @@ impl Disk {
             marker_ns: content.marker_ns,
             is_unsaved: content.is_unsaved,
             is_vouched_for: false,
+            is_chosen: false,
             needs_choice: false,
             is_added: false,
             proof: content.proof.clone(),

@@ -87,7 +87,7 @@ impl SyncedDir {
                     let _ = self.adopt_patterns(read.record.unwrap_or_default()).await;
                     clock::sleep_until(next).await;
                 }
-                () = async { self.report_disk().await; std::future::pending().await } => {}
+                () = async { self.record_code(fence).await; self.report_disk().await; std::future::pending().await } => {}
                 () = clock::sleep_until(next) => {}
             }
         }

@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use replica::Queue;
 use service::ServiceKey;
-use service::files::{Excludes, FilesReport};
+use service::files::{Choice, Excludes, FilesReport, InstalledCode};
 
 use super::anchor::Anchor;
 use super::blocking::Blocking;
@@ -113,6 +113,8 @@ pub struct SyncedDir {
     fault: Option<String>,
     candidate: Option<Candidate>,
     report: FilesReport,
+    /// The cluster's record, as last read or written.
+    code: InstalledCode,
     /// Locked, so that no other process uses the directory.
     own_folder: Arc<File>,
 }
@@ -160,6 +162,7 @@ impl SyncedDir {
             custodian: None,
             last_anchor: None,
             fault: None,
+            code: InstalledCode::default(),
             candidate: None,
             own_folder,
         })
@@ -213,13 +216,22 @@ impl SyncedDir {
             self.copier.machine.clone(),
             texts(&self.settings.exclude),
         );
-        let [custody_key, key] =
-            [ServiceKey::Custody, ServiceKey::Excludes].map(|key| key.of(&self.service));
+        let [custody_key, key, choice_key, code_key] = [
+            ServiceKey::Custody,
+            ServiceKey::Excludes,
+            ServiceKey::Choice,
+            ServiceKey::Code,
+        ]
+        .map(|key| key.of(&self.service));
         loop {
-            let (custody, read) = tokio::try_join!(
+            let (custody, read, mut choice, code) = tokio::try_join!(
                 Versioned::read(&kv, &custody_key),
-                Versioned::<Excludes>::read(&kv, &key)
+                Versioned::<Excludes>::read(&kv, &key),
+                Versioned::<Choice>::read(&kv, &choice_key),
+                Versioned::<InstalledCode>::read(&kv, &code_key)
             )?;
+            choice.record.take_if(|it| it.machine != machine);
+            self.code = code.record.unwrap_or_default();
             let mut excludes = read.record.clone().unwrap_or_default();
             excludes.register(&machine, &own, copy.as_ref().map(|it| &it.head));
             if read.record.as_ref() != Some(&excludes)
@@ -233,7 +245,11 @@ impl SyncedDir {
                 copy.head
                     .left_out_for(&machine, |it| has_match(it, &copy.manifest))
             });
-            let revision = custody.revision.min(read.revision);
+            let revision = custody
+                .revision
+                .min(read.revision)
+                .min(choice.revision)
+                .min(code.revision);
             return Ok(Arc::new(Records {
                 machine,
                 service: self.service.clone(),
@@ -241,6 +257,7 @@ impl SyncedDir {
                 accepts_stale: self.settings.accepts_stale,
                 copy,
                 custody,
+                choice,
                 exclude,
                 left_out,
                 revision,

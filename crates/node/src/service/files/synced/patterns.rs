@@ -3,16 +3,18 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use replica::KeyRange;
+use replica::{Action, KeyRange};
 use service::ServiceKey;
-use service::files::{Excludes, is_overruled};
+use service::files::{Excludes, InstalledCode, is_overruled};
 
 use super::SyncedDir;
 use crate::cluster::Cluster;
 use crate::error::Result;
+use crate::recipes::lock::Fence;
+use crate::service::files::code::excluded_packages;
 use crate::service::files::custodian::Versioned;
 use crate::service::files::exclude::{parse_all, texts};
-use crate::service::replace_record;
+use crate::service::{replace_record, to_json};
 
 /// The pause after a read or a watch that has failed.
 const RETRY: Duration = Duration::from_secs(5);
@@ -60,6 +62,31 @@ impl SyncedDir {
             replace_record(&kv, key, read.modified, &excludes).await?;
         }
         Ok(())
+    }
+
+    /// Records the installed code that the patterns leave out, or reports what this machine lacks of it. After a
+    /// failure, the next call tries again.
+    pub(super) async fn record_code(&mut self, fence: &Fence) {
+        let (known, machine) = (self.code.clone(), self.copier.machine.clone());
+        let examining = self.copier.shadow.run(move |shadow| {
+            let packages = excluded_packages(&shadow.path, &shadow.exclude)?;
+            let own = InstalledCode { machine, packages };
+            let exists = |it: &str| shadow.path.join(it).exists();
+            Ok(match known.yields_to(&own, exists) {
+                true => (Some(own), None),
+                false => (None, known.missing(exists)),
+            })
+        });
+        let Ok((next, missing)) = examining.await else {
+            return;
+        };
+        self.update_report(|report| report.missing_code = missing);
+        if let Some(next) = next {
+            let put = Action::put(ServiceKey::Code.of(&self.service), to_json(&next));
+            if fence.write([put]).await.is_ok() {
+                self.code = next;
+            }
+        }
     }
 
     pub(super) async fn adopt_patterns(&mut self, mut excludes: Excludes) -> Result<()> {

@@ -5,12 +5,13 @@ use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
-use replica::KeyRange;
+use replica::{Action, Condition, KeyRange, Target};
 use service::ServiceKey;
 
 use super::SyncedDir;
 use crate::cluster::Cluster;
 use crate::error::{Error, Result};
+use crate::service::files::choice;
 use crate::service::files::download::Outline;
 use crate::service::files::shadow::Shadow;
 use crate::service::files::survey::{Records, Survey};
@@ -94,6 +95,20 @@ impl SyncedDir {
                 KeyRange::Prefix(ServiceKey::Custody.of(&self.service)),
                 records.revision + 1,
             );
+            if records
+                .choice
+                .record
+                .as_ref()
+                .is_some_and(|it| !it.keeps_own)
+            {
+                self.on_disk(|shadow| choice::follow_copy(&shadow.path))
+                    .await?;
+                let key = ServiceKey::Choice.of(&self.service);
+                let unchanged =
+                    Condition::equal(key.clone(), Target::Modified(records.choice.modified));
+                kv.act([unchanged], [Action::Delete(KeyRange::Key(key))])
+                    .await?;
+            }
             let read = Arc::clone(&records);
             let mut survey = self
                 .on_disk(move |shadow| Survey::of(shadow, read, None))
@@ -155,10 +170,12 @@ impl SyncedDir {
         records: Arc<Records>,
         before: Option<Survey>,
     ) -> Result<Survey> {
-        let (obstacle, survey) = self
+        let code = self.code.clone();
+        let (obstacle, missing_code, survey) = self
             .on_disk(move |shadow| {
                 let survey = Survey::of(shadow, records, before)?;
-                Ok((survey.check(shadow).err(), survey))
+                let missing_code = code.missing(|it| shadow.path.join(it).exists());
+                Ok((survey.check(shadow).err(), missing_code, survey))
             })
             .await?;
         if let Some(custody) = &survey.late_report {
@@ -175,7 +192,7 @@ impl SyncedDir {
             report.record.is_ahead = survey.is_ahead;
             report.record.has_unsaved = survey.has_unsaved;
             report.is_left_behind = survey.is_left_behind;
-            report.awaits_choice = survey.takeover == Err(service::files::Wait::Choice);
+            (report.record.own_files, report.missing_code) = (survey.own_files, missing_code);
             (report.lacks_copy, report.copied_ms) = (survey.copied_ms.is_none(), survey.copied_ms);
         });
         self.report_disk().await;

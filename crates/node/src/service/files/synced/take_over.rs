@@ -87,9 +87,10 @@ impl SyncedDir {
         self.update_report(|report| {
             (report.obstacle, report.lacks_copy, report.record.is_ahead) = (None, false, false);
             (report.record.has_unsaved, report.is_left_behind) = (false, false);
-            report.shortfall = survey.shortfall;
+            (report.shortfall, report.record.own_files) = (survey.shortfall, None);
         });
         self.report_disk().await;
+        self.record_code(fence).await;
         if self.report.record.has_other_excludes {
             // After a failure more is copied than need be, and the warning stays.
             let _ = self.forget_retired(cluster).await;
@@ -146,7 +147,15 @@ impl SyncedDir {
             self.settings.accepts_stale,
         );
         self.last_anchor = Some(custodian.anchor.clone());
-        custodian.replace(fence, &survey.records.custody).await?;
+        let choice = survey.is_chosen.then(|| {
+            (
+                ServiceKey::Choice.of(&self.service),
+                survey.records.choice.modified,
+            )
+        });
+        custodian
+            .replace(fence, &survey.records.custody, choice)
+            .await?;
         self.custodian = Some(custodian);
         Ok(marker_ns)
     }
