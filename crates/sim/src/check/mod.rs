@@ -300,8 +300,6 @@ pub(crate) struct Seen {
     leading: Leading,
     /// The last inputs told of the end of a session.
     has_just_lost_a_session: bool,
-    /// Whether it is the last voter of a pair, which may renew its lease without a session.
-    is_lone: bool,
     pace: Pace,
     /// By how much its ranks were apart.
     delta: Duration,

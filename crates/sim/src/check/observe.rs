@@ -323,17 +323,11 @@ impl World {
         let h = &mut self.hosts[host];
         let lease = h.replica().and_then(Replica::lease);
         // A lease may outlast the last session, but only the step in which that ends may still change it.
-        // The last voter of a pair needs none, and the judge of programs holds it to its permit. If its peer is
-        // removed during an outage, that exception lasts until the outage ends.
-        let has_session = h.seen.leading.is_connected();
-        let stays_lone = h.seen.is_lone && !has_session;
-        let is_lone = h.replica().and_then(Replica::raft).is_some_and(|raft| {
-            let configuration = raft.configuration();
-            let has_peer = configuration.member_count() > 1;
-            configuration.all_voters().eq([raft.me()]) && (has_peer || stays_lone)
-        });
-        h.seen.is_lone = is_lone && self.plan.profile.tiebreaker().is_some();
-        let connected = has_session || h.seen.has_just_lost_a_session || h.seen.is_lone;
+        // A sole voter with a tiebreaker needs none, and the judge of programs holds it to its permit.
+        let raft = h.replica().and_then(Replica::raft);
+        let is_lone = self.plan.profile.tiebreaker().is_some()
+            && raft.is_some_and(|raft| raft.configuration().all_voters().eq([raft.me()]));
+        let connected = h.seen.leading.is_connected() || h.seen.has_just_lost_a_session || is_lone;
         let changed = lease != h.seen.lease;
         if let Some(raft::Lease { epoch, from, until }) = lease
             && changed
