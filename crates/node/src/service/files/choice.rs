@@ -132,12 +132,15 @@ impl PlannedChoice {
             key.clone(),
             Target::Lease(session.lease()),
         )];
-        let is_withdrawn = kv
+        let withdrawal = kv
             .act(is_pending, [Action::Delete(KeyRange::Key(key))])
-            .await?
-            .succeeded;
+            .await;
         let may_have_expired = !session.is_alive();
-        session.end().await?;
+        // A lease that cannot be revoked expires.
+        let _ = session.end().await;
+        let is_withdrawn = withdrawal
+            .map_err(|_| Error::Unknown(session.ttl()))?
+            .succeeded;
         let target = view.order().0.target.clone().filter(|_| is_withdrawn);
         if *keeps_own && kv.known_service(service).await?.order().0.target != target {
             kv.amend_order(service, |order| order.target.clone_from(&target))
