@@ -208,7 +208,8 @@ impl Joined {
                 missing.join(" or ")
             ));
         }
-        lines.extend(self.verdict.problems.iter().map(ToString::to_string));
+        let problems = self.verdict.problems.iter().chain(&self.verdict.advice);
+        lines.extend(problems.map(ToString::to_string));
         for service in self.facts.services.iter().flatten().filter(|_| !is_witness) {
             if !layer
                 .services
