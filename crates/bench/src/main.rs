@@ -13,6 +13,7 @@
 //! | `commits` | latency and throughput at the leader, at a follower, from other processes |
 //! | `failover` | a leader is killed, or hands over: the first commit and the next exclusive leader |
 //! | `election` | `RaftNode::elect`: the time until the right node leads, event by event |
+//! | `site` | the last table of `election` alone: 3, 20 and 200 nodes start at once; `--only TEXT` selects rows |
 //! | `consumer` | `RaftNode::consume`: exit code 1 below 0.8 of a plain forwarder's rate, if a kill costs 1.2 elections, or if memory grows |
 //! | `silence` | a leader vanishes without a word: the first commit after its last heartbeat |
 //! | `brokers` | one of two brokers is killed: how long nothing is committed |
@@ -82,6 +83,9 @@ fn main() -> ExitCode {
     election::events::become_node_if_asked();
     let words: Vec<String> = std::env::args().skip(1).collect();
     let words: Vec<&str> = words.iter().map(String::as_str).collect();
+    if let ["site-node", broker, name, metric, key] = words.as_slice() {
+        election::sizes::run_node(broker, name, metric, *key == "true");
+    }
     if let ["forwarder", kind, port, name] = words.as_slice() {
         consumer::forwarder::run(kind, port.parse().expect("a port"), name);
     }
@@ -106,6 +110,7 @@ fn main() -> ExitCode {
         "commits" => commits::print(dir.path(), rounds.unwrap_or(5), after(&words, "--only")),
         "failover" => failover::print(rounds.unwrap_or(200)),
         "election" => election::print(rounds.unwrap_or(5)),
+        "site" => election::sizes::print(rounds.unwrap_or(3), after(&words, "--only")),
         "consumer" => return consumer::run(rounds.unwrap_or(5)),
         "silence" => silence::print(dir.path(), rounds.unwrap_or(100)),
         "brokers" => brokers::print(dir.path(), rounds.unwrap_or(20)),

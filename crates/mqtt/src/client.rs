@@ -415,6 +415,15 @@ impl Publisher {
         self.link.round_trip()
     }
 
+    /// Adapts the session to a busy broker. A patient session waits longer for a broker that is silent, and one that
+    /// reads in batches trades latency for fewer wake-ups.
+    pub fn expect_load(&self, is_patient: bool, reads_in_batches: bool) {
+        self.link.is_patient.store(is_patient, Ordering::Relaxed);
+        self.link
+            .reads_in_batches
+            .store(reads_in_batches, Ordering::Relaxed);
+    }
+
     /// Whether the broker of the latest session has an address of this machine.
     pub fn is_broker_local(&self) -> bool {
         self.link.is_local.load(Ordering::Relaxed)

@@ -153,6 +153,9 @@ pub(crate) struct Link {
     pub(crate) is_v5: AtomicBool,
     /// The answer to a ping is overdue.
     pub(crate) is_silent: AtomicBool,
+    /// See [`crate::Publisher::expect_load`].
+    pub(crate) is_patient: AtomicBool,
+    pub(crate) reads_in_batches: AtomicBool,
     pub(crate) wanted: Subscriptions,
     pub(crate) inbound: Queue<Event>,
     /// The session that is up, or 0.
@@ -186,6 +189,8 @@ impl Link {
             sent_acks: AtomicU64::new(0),
             is_v5: AtomicBool::new(false),
             is_silent: AtomicBool::new(false),
+            is_patient: AtomicBool::new(false),
+            reads_in_batches: AtomicBool::new(false),
             wanted: Subscriptions::default(),
             inbound: Queue::new(options.inbound_queue, options.inbound_bytes),
             epoch: AtomicU64::new(0),

@@ -9,10 +9,14 @@ use crate::options::Options;
 /// After this time without an answer to a ping, the broker counts as silent.
 const SILENCE: Duration = Duration::from_secs(5);
 
+/// The least time for an answer while the broker is known to be busy.
+pub(crate) const BUSY_ANSWER: Duration = Duration::from_secs(15);
+
 /// When the broker last sent something, and when this session last did.
 pub(crate) struct ProgressClock {
     progress_timeout: Duration,
     ping_timeout: Duration,
+    pub(crate) is_patient: bool,
     /// `None` if the broker wants no keep-alive.
     pub(crate) keep_alive: Option<Duration>,
     pub(crate) heard: Instant,
@@ -36,6 +40,7 @@ impl ProgressClock {
             progress_timeout: options.effective_progress_timeout(),
             ping_timeout: options.ping_timeout.unwrap_or(Duration::MAX),
             keep_alive: Some(Duration::from_secs(u64::from(options.keep_alive_secs()))),
+            is_patient: false,
             heard: now,
             spoke: now,
             probed: None,
@@ -65,12 +70,21 @@ impl ProgressClock {
         self.progress_timeout / 2
     }
 
+    fn answer_time(&self) -> Duration {
+        let usual = self.patience().min(self.ping_timeout);
+        if self.is_patient {
+            usual.max(BUSY_ANSWER)
+        } else {
+            usual
+        }
+    }
+
     /// `blocked`: the session does not read, so it cannot tell whether the broker is silent.
     pub(crate) fn check(&mut self, blocked: bool) -> Progress {
         let now = Instant::now();
         if !blocked {
             match self.probed {
-                Some(probed) if now >= probed + self.patience().min(self.ping_timeout) => {
+                Some(probed) if now >= probed + self.answer_time() => {
                     return Progress::Stalled(now - self.heard);
                 }
                 None if now >= self.heard + self.patience() => {
@@ -91,7 +105,7 @@ impl ProgressClock {
     /// it and does not touch the timer.
     pub(crate) fn next_check(&self, blocked: bool) -> Instant {
         let progress = match self.probed {
-            Some(probed) => probed + self.patience().min(self.ping_timeout),
+            Some(probed) => probed + self.answer_time(),
             None if blocked => Instant::now() + self.patience(),
             None => self.heard + self.patience(),
         };

@@ -15,6 +15,7 @@ use tokio::time::Instant;
 
 use crate::answer::Answer;
 use crate::codec::Publish;
+use crate::progress::BUSY_ANSWER;
 
 /// The first two pauses after a refusal, which together outlast a limit of one a second. Later ones are doubled.
 const PAUSE: Duration = Duration::from_millis(550);
@@ -40,6 +41,8 @@ pub(crate) struct Repeats {
     newest: BTreeMap<Arc<str>, Kept>,
     last_serial: Serial,
     round_trip: Duration,
+    /// The broker is known to be busy, so a copy would only add to its load.
+    pub(crate) is_patient: bool,
     is_ending: bool,
 }
 
@@ -139,15 +142,22 @@ impl Repeats {
         self.newest.is_empty()
     }
 
+    fn expected_round_trip(&self) -> Duration {
+        match self.is_patient && !self.is_ending {
+            true => self.round_trip.max(BUSY_ANSWER / PATIENCE),
+            false => self.round_trip,
+        }
+    }
+
     pub(crate) fn next_due(&self) -> Option<Instant> {
-        let due = |kept: &Kept| kept.due(self.round_trip, self.is_ending);
+        let due = |kept: &Kept| kept.due(self.expected_round_trip(), self.is_ending);
         self.newest.values().map(due).min()
     }
 
     /// The next copy that is to go out now.
     pub(crate) fn take_due(&mut self, now: Instant) -> Option<(Publish, Serial)> {
         loop {
-            let (round_trip, is_ending) = (self.round_trip, self.is_ending);
+            let (round_trip, is_ending) = (self.expected_round_trip(), self.is_ending);
             let mut all = self.newest.values_mut();
             let kept = all.find(|kept| kept.due(round_trip, is_ending) <= now)?;
             (kept.since, kept.tries) = (now, kept.tries.saturating_add(1));

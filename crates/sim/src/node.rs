@@ -678,7 +678,7 @@ impl World {
                 self.json_api_notices(host);
             }
             Told::Presence(event) => self.trace(host, || format!("{event:?}")),
-            Told::Joined { .. } | Told::Agreed | Told::Waiting { .. } => {}
+            Told::Joined { .. } | Told::Agreed | Told::Waiting { .. } | Told::SlowStart { .. } => {}
             Told::Transfer {
                 reason: replica::TransferReason::Metric,
                 ..

@@ -122,7 +122,11 @@ fn sectors(bytes: &[u8], offset: usize) -> impl Iterator<Item = &[u8]> {
 }
 
 pub(crate) fn is_zero(bytes: &[u8]) -> bool {
-    bytes.iter().all(|byte| *byte == 0)
+    // Slices are compared by `memcmp`, which is fast in any profile. The unused part of a segment has megabytes.
+    static ZEROS: [u8; 512] = [0; 512];
+    bytes
+        .chunks(ZEROS.len())
+        .all(|chunk| *chunk == ZEROS[..chunk.len()])
 }
 
 /// A header whose checksum is right.

@@ -198,6 +198,14 @@ impl<D: Disk> Store<D> {
         })
     }
 
+    /// Reads only the identity, which costs far less than [`Store::read`].
+    ///
+    /// # Errors
+    /// See [`OpenError`].
+    pub fn read_identity(disk: &D) -> Result<Identity, OpenError> {
+        identity::read(disk)
+    }
+
     /// Makes an empty directory a node's: the log first, the identity last, so that an identity
     /// without a log is damage, never a fresh start.
     fn create(

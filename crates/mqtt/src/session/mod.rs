@@ -19,6 +19,7 @@ use std::collections::{HashSet, VecDeque};
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -372,7 +373,10 @@ impl Session {
                     if let Some(pause) = self.persistent.as_ref().and_then(Persistent::read_pause) {
                         tokio::time::sleep(pause).await;
                     }
-                    self.on_read(read)
+                    match link.reads_in_batches.load(Ordering::Relaxed) {
+                        true => self.read_batch(read).await,
+                        false => self.on_read(read),
+                    }
                 }
                 written = write_out(&mut self.writer, &mut self.tx, &mut self.needs_flush), if writing => {
                     self.clock.spoke();
@@ -403,9 +407,25 @@ impl Session {
         }
     }
 
+    /// Waits for more after a short read. Long ones go through at once, so that the broker's queue does not grow.
+    async fn read_batch(&mut self, first: io::Result<usize>) -> io::Result<()> {
+        const FULL_BATCH: usize = 2 << 10;
+        const PAUSE: Duration = Duration::from_millis(250);
+
+        self.on_read(first)?;
+        if self.rx.len() < FULL_BATCH {
+            tokio::time::sleep(PAUSE).await;
+            // If the connection has ended, the next read fails too, after the first bytes were delivered.
+            let _ = self.reader.read_buf(&mut self.rx).now_or_never();
+        }
+        Ok(())
+    }
+
     /// Does everything that needs no waiting.
     fn advance(&mut self, link: &Link) -> Result<(), DisconnectReason> {
         link.set_silent(self.clock.is_silent());
+        let is_patient = link.is_patient.load(Ordering::Relaxed);
+        (self.clock.is_patient, self.repeats.is_patient) = (is_patient, is_patient);
         self.tell_limit(link);
         self.deliver(link);
         while !self.is_blocked() {

@@ -171,6 +171,13 @@ impl Links {
         least.unwrap_or_default()
     }
 
+    /// See [`Publisher::expect_load`].
+    pub(crate) fn expect_load(&self, is_patient: bool, reads_in_batches: bool) {
+        for one in &self.links {
+            one.publisher.expect_load(is_patient, reads_in_batches);
+        }
+    }
+
     /// The last round trip to the quickest broker that there is a session with. That to this machine's node counts
     /// only without any, since it says nothing of the way to the others.
     pub(crate) fn round_trip(&self) -> Option<Duration> {

@@ -85,6 +85,7 @@ impl TestMessages {
         // Each has a key of its own, so that no sequence number is used for two frames.
         greeter.step([connected()], idle_at(clock::now()));
         let mut hello = None;
+        // It waits for its probe, and then for its status.
         for waits in 1..=2 {
             let later = clock::now() + waits * PROBED;
             let effects = greeter.step([Input::Tick], idle_at(later));

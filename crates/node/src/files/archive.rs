@@ -463,7 +463,10 @@ pub fn is_unused_data_dir(data_dir: impl AsRef<Path>) -> bool {
 
 /// The cluster that a data directory holds, if it has one that can be read. This does not lock the directory.
 pub(crate) fn peek(data_dir: &Path) -> Option<Survivor> {
-    let found = Store::read(&RealDisk::peek(data_dir)).ok()?;
+    let disk = RealDisk::peek(data_dir);
+    // Nodes that start together on one machine would otherwise all read each other's empty logs.
+    Store::read_identity(&disk).ok()?.formation?;
+    let found = Store::read(&disk).ok()?;
     Survivor::read(found.identity.formation.as_deref(), &found.durable).ok()
 }
 

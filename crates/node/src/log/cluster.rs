@@ -345,6 +345,18 @@ impl ClusterLog {
                 self.say("members", now, Level::INFO, &message, fields);
                 self.tolerance(joined_voters, 0, now);
             }
+            Event::SlowStart { awaited, crowd } => {
+                let awaited = awaited.as_ref().map_or("the other nodes", |it| it.as_str());
+                let mut message = format!(
+                    "no leader yet: waiting for {awaited} to answer, or to create the cluster"
+                );
+                if let Some(nodes) = crowd {
+                    message += &format!(
+                        "; {nodes} other nodes are starting, which may overload the broker"
+                    );
+                }
+                self.say("waiting", now, Level::WARN, &message, Fields::default());
+            }
             Event::Waiting { missing } if missing.is_empty() => {
                 let message = format!(
                     "cluster {} is not formed yet, and this node forms none: start a node with --auto and without --join, or all voters with --voters. If the cluster runs already, give this node its --cluster and --prefix: `mqraft status` names them",

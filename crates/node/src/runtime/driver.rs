@@ -220,6 +220,10 @@ impl Driver {
             self.log.info("cluster keys changed");
         }
         self.sessions.repeat_as_leader(&self.replica);
+        self.sessions.links.expect_load(
+            self.replica.expects_slow_broker(),
+            self.replica.expects_births(),
+        );
         // Counted before the pending requests fail, so that their callers know to ask again.
         let retires = |effect| matches!(effect, &Effect::Event(Event::Retired(_)));
         if !self.state.stopping && effects.iter().any(retires) {

@@ -106,6 +106,8 @@ pub struct Endpoint {
     pub observes: bool,
     /// It ignores all other broadcasts in the lobby too: there are too many nodes to answer.
     pub deaf_to_lobby: bool,
+    /// It ignores the hellos of empty nodes to all for now, because many nodes may be starting.
+    pub defers_hellos: bool,
     /// The process has had sessions with several brokers, so that each frame comes more than once.
     pub has_several: bool,
     /// Never repeats within an incarnation, whatever the cluster: with the frame key it makes
@@ -152,6 +154,7 @@ impl Endpoint {
             formed: None,
             observes: false,
             deaf_to_lobby: false,
+            defers_hellos: false,
             has_several: false,
             sequence: 0,
             out: Vec::new(),

@@ -30,6 +30,8 @@ const KEY_PREFIX: &str = "mqraft-key-1:";
 pub struct ClusterKey {
     bytes: [u8; KEY_BYTES],
     id: KeyId,
+    /// Derived once, because every node checks every status.
+    presence: [u8; 32],
 }
 
 /// Says under which key a frame is sealed; zero means under none.
@@ -58,7 +60,13 @@ impl ClusterKey {
         let digest = digest::digest(&digest::SHA256, &[b"key id", &bytes[..]].concat());
         // Zero is taken: it means no key.
         let id = KeyId(digest.as_ref()[0].max(1));
-        ClusterKey { bytes, id }
+        let mut key = ClusterKey {
+            bytes,
+            id,
+            presence: [0; 32],
+        };
+        key.presence = key.derive(&[b"presence"]);
+        key
     }
 
     /// Parses the output of [`to_text`](Self::to_text). Surrounding whitespace is ignored.
@@ -224,7 +232,7 @@ impl From<Option<ClusterKey>> for KeyRing {
 
 /// What births and wills are tagged with; all zero without a key.
 fn presence_key(key: Option<&ClusterKey>) -> [u8; 32] {
-    key.map_or([0; 32], |key| key.derive(&[b"presence"]))
+    key.map_or([0; 32], |key| key.presence)
 }
 
 fn login_key(key: Option<&ClusterKey>) -> hmac::Key {

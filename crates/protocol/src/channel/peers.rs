@@ -57,6 +57,9 @@ const MAX_ENDED: usize = 8;
 /// How often one peer is challenged.
 const CHALLENGE_INTERVAL: Duration = Duration::from_millis(100);
 
+/// The same while the broker is busy. Each further challenge would add an echo to the queue of a node that all challenge.
+const BUSY_CHALLENGE_INTERVAL: Duration = Duration::from_secs(4);
+
 /// How long after its last frame a process counts as speaking: two hellos.
 const SPEAKS_FOR: Duration = Duration::from_secs(1);
 
@@ -89,6 +92,8 @@ pub struct Peers {
     kept_bytes: usize,
     /// When silent processes are looked for next.
     look_at: Time,
+    /// Answers may be in a long queue at the broker.
+    pub is_busy: bool,
 }
 
 /// One other node.
@@ -127,6 +132,7 @@ struct Process {
 struct Candidate {
     incarnation: Incarnation,
     kept: VecDeque<(Header, Bytes)>,
+    is_challenged: bool,
     openers: Openers,
 }
 
@@ -275,13 +281,22 @@ impl Peers {
     /// The challenge to send to a process that is not admitted, unless one went out just now.
     pub(crate) fn challenge(&mut self, nonces: &Nonces, key: NodeKey, now: Time) -> Option<u64> {
         let peer = self.peers.get_mut(&key)?;
+        // A process that has restarted did not get its predecessor's challenge.
+        let is_asked = peer.candidate.as_ref().is_some_and(|it| it.is_challenged);
+        let interval = match self.is_busy && is_asked {
+            true => BUSY_CHALLENGE_INTERVAL,
+            false => CHALLENGE_INTERVAL,
+        };
         if peer
             .challenged_at
-            .is_some_and(|at| now.since(at) < CHALLENGE_INTERVAL)
+            .is_some_and(|at| now.since(at) < interval)
         {
             return None;
         }
         peer.challenged_at = Some(now);
+        if let Some(candidate) = &mut peer.candidate {
+            candidate.is_challenged = true;
+        }
         Some(nonces.challenge(key, peer.admitted(), stretch(now)))
     }
 
@@ -326,6 +341,7 @@ impl Peers {
             incarnation,
             kept,
             openers,
+            ..
         } = *candidate;
         let window = Window::opened_by(header.sequence, kept.iter().map(|(kept, _)| kept.sequence));
         let process = Process {
@@ -561,6 +577,7 @@ impl Peer {
             Box::new(Candidate {
                 incarnation: header.incarnation,
                 kept: VecDeque::new(),
+                is_challenged: false,
                 openers,
             })
         });

@@ -266,6 +266,11 @@ impl Lobby {
         {
             return None;
         }
+        // Only a broadcast reaches a cluster that has no leader, and so sends nothing by itself. The round trip
+        // of this node's status, for which the first one waits, may take a quarter of the time.
+        if now < self.crowd.silent_until + self.listening_time(LISTEN) * 3 / 4 {
+            return None;
+        }
         let voters = BTreeMap::from([(self.key, self.me.to_string())]);
         let record = Formation::auto(voters, self.settings);
         self.auto.as_mut()?.founds = Some(record.clone());
@@ -336,7 +341,7 @@ impl Lobby {
             && !self.is_formed_nearby(now)
     }
 
-    fn awaits_voters(&self) -> bool {
+    pub(super) fn awaits_voters(&self) -> bool {
         self.auto
             .as_ref()
             .is_some_and(|signs| signs.awaited.is_some())

@@ -18,8 +18,10 @@
 //!
 //! With `--expect N`, the nodes choose the voters themselves and then follow the same steps
 //! (`expect.rs`). With `--auto`, one node creates the cluster and the others join it (`auto.rs`).
+//! `crowd.rs` decides when hellos are sent, and to which nodes.
 
 mod auto;
+pub(crate) mod crowd;
 pub(crate) mod evidence;
 mod expect;
 
@@ -73,6 +75,7 @@ pub(crate) struct Lobby {
     heard: BTreeMap<Name, Heard>,
     /// Which voters we would choose, and since when.
     choice: Choice,
+    crowd: crowd::Crowd,
     hello_at: Time,
     last_hello: Option<Time>,
     /// A single voter listens since then whether its cluster is there already.
@@ -170,6 +173,7 @@ impl Lobby {
             holds,
             heard: BTreeMap::new(),
             choice: Choice::default(),
+            crowd: crowd::Crowd::default(),
             hello_at: Time(0),
             last_hello: None,
             listens_since: None,
@@ -242,16 +246,6 @@ impl Lobby {
         others.chain(self.witness.then_some(self.key)).collect()
     }
 
-    /// The hello to broadcast now, if one is due.
-    pub(crate) fn due(&mut self, now: Time) -> Option<Hello> {
-        if self.formation().is_some() || now < self.hello_at {
-            return None;
-        }
-        self.last_hello = Some(now);
-        self.hello_at = now + HELLO_INTERVAL;
-        Some(self.hello(true))
-    }
-
     pub(crate) fn deadline(&self) -> Option<Time> {
         self.formation().is_none().then_some(self.hello_at)
     }
@@ -299,6 +293,7 @@ impl Lobby {
         if self.formation().is_some() {
             return None;
         }
+        self.defer_to_founder(from, &hello, now);
         if !self.concerns(from, &hello) {
             self.settled_with(from);
             return None;

@@ -23,6 +23,7 @@ pub(crate) mod agreed;
 mod node;
 pub(crate) mod observer;
 pub(crate) mod offers;
+pub(crate) mod rush;
 pub(crate) mod session_plan;
 mod sessions;
 mod status;
@@ -116,6 +117,7 @@ pub(crate) struct Presence {
     open_call: Option<(u64, Time)>,
     /// How long a question and its answer take.
     link_time: Duration,
+    pub(crate) rush: rush::Rush,
 }
 
 struct Tracked {
@@ -346,6 +348,12 @@ impl Presence {
             watched,
         } = read;
         let session = claim.session;
+        let known = self.nodes.get(&name).map(|it| &it.said);
+        let is_new = known.is_none_or(|it| !it.claim.is_of_process(&claim) || it.is_new(session));
+        // An observer is not subscribed to the statuses, so it adds little to the broker's load.
+        if (is_new || retained) && claim.node.role != OBSERVER {
+            self.rush.on_birth(&name, now);
+        }
         if self.ended.get(&name).is_some_and(|end| end.covers(&claim)) {
             // It is late, or played back, or puts a false end right: a node that lives answers.
             (retained, proved) = (true, false);
@@ -808,7 +816,7 @@ impl Presence {
         let interval = check.interval.max(self.link_time);
         let wait = interval.saturating_mul(1 << doublings);
         check.asked += 1;
-        check.at = now + wait.min(MAX_CHECK_INTERVAL) + window;
+        check.at = (now + wait.min(MAX_CHECK_INTERVAL) + window).max(self.rush.answered_at);
         check.challenges = [Some(challenge), check.challenges[0]];
         self.check(name, Some(check));
         Some(asked)

@@ -52,6 +52,7 @@ impl Replica {
         if let Some(formation) = self.lobby.formation().cloned() {
             self.start_consensus(&formation);
         } else {
+            self.await_own_status();
             let step = self.lobby.alone(self.now);
             self.form(step);
         }
@@ -99,6 +100,7 @@ impl Replica {
             return;
         };
         self.endpoint.join(formation);
+        self.delay_new_role();
         self.on_leader_known(false);
         let (key, now) = (self.endpoint.key, self.now);
         let voter = formation.voters.contains_key(&key);

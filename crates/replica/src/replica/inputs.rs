@@ -12,7 +12,7 @@ use protocol::wire::{Body, NodeFacts, RequestError, Stale, StaleRead};
 
 use crate::backing::Process;
 use crate::pair::Pair;
-use crate::presence::{Meaning, Read, Status};
+use crate::presence::{Meaning, PresenceRole, Read, Status};
 use crate::replica::identity::name_probe::PROBE_GIVEN_UP;
 use crate::replica::serve::asked::Origin;
 use crate::replica::{Effect, Event, Input, LeaderTask, Phase, Replica, TaskEnd};
@@ -155,6 +155,7 @@ impl Replica {
                 self.expect_voters_anew();
                 self.count_quorum_anew();
                 self.doubt_everyone();
+                self.await_own_status();
             }
             self.announce_sessions();
         } else if was_cut_off {
@@ -230,17 +231,28 @@ impl Replica {
         }
         self.time_probe(payload, over);
         self.with_pair(|pair, node, _| pair.on_frame(node, over, &topic, payload));
+        self.limit_handshakes(&topic);
         let received = self.endpoint.receive(&topic, payload, self.now);
         if matches!(received, Ok(_) | Err(Refused::Replayed)) {
             self.site.on_frame(over, &topic, self.now);
             self.note_meeting(over, &topic);
+        }
+        if let (Ok(_), Topic::Broadcast { from }) = (&received, &topic)
+            && !self.is_formed()
+            && self.endpoint.peers.speaks_as(from).is_none()
+        {
+            self.lobby.await_handshake(from, self.now);
         }
         self.note_signs(&topic, payload, received.as_ref().err());
         if let Err(Refused::Frame(FrameError::ForeignCluster)) = &received {
             self.note_foreign_broadcast(&topic, payload);
             // Before it has joined, a node cannot tell its own cluster from another.
             if !self.endpoint.has_joined() {
-                return Ok(self.endpoint.check_key(&topic, payload)?);
+                self.endpoint.check_key(&topic, payload)?;
+                if let Topic::Broadcast { from } = &topic {
+                    self.lobby.defer_to_cluster(from, self.now);
+                }
+                return Ok(());
             }
             self.on_foreign_frame(&topic, payload);
         }
@@ -250,9 +262,11 @@ impl Replica {
             return Ok(()); // It came by another broker before.
         }
         for incoming in received? {
-            // A member's roll call asks single nodes, and has no use for the paths.
+            let is_client =
+                || !self.is_member(incoming.key) && !self.presence.tracks(&incoming.from);
+            // A node's roll call asks single nodes, and has no use for the paths.
             if incoming.body == Body::StatusRequest
-                && (matches!(topic, Topic::Broadcast { .. }) || !self.is_member(incoming.key))
+                && (matches!(topic, Topic::Broadcast { .. }) || is_client())
             {
                 self.test_paths();
             }
@@ -342,10 +356,13 @@ impl Replica {
                 self.put_status_back();
             } else if is_live {
                 self.lobby.on_allowed(claim.session().link);
+                self.lobby.on_own_status(self.now);
             }
             self.outdated.rank |= of_voter;
             return Ok(());
         }
+        let is_starting = claim.node.role() == PresenceRole::Starting;
+        self.lobby.on_status(node, is_starting, self.now);
         let read = Read {
             over,
             retained,

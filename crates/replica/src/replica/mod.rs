@@ -409,6 +409,7 @@ impl Replica {
             probing,
             lobby,
             status,
+            self.board.role_at.filter(|at| running && *at > self.now),
             self.raft.as_ref().and_then(Raft::next_deadline),
             self.roll_call_deadline()
                 .filter(|_| running && self.can_work()),
@@ -583,8 +584,12 @@ impl Replica {
             let step = self.lobby.alone(self.now);
             self.form(step);
         }
-        if let Some(hello) = self.lobby.due(self.now) {
-            self.endpoint.broadcast_in_lobby(&Body::Hello(hello));
+        self.split_brain
+            .set_standing_by(self.lobby.stands_by(self.now), self.now);
+        match self.lobby.due(self.now) {
+            Some((Some(to), hello)) => self.endpoint.send_in_lobby(&to, &Body::Hello(hello)),
+            Some((None, hello)) => self.endpoint.broadcast_in_lobby(&Body::Hello(hello)),
+            None => {}
         }
         self.watch_quorum();
         self.report_missing_voters();

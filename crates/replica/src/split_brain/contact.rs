@@ -43,6 +43,8 @@ pub(super) struct Contact {
     /// Another cluster was met, and has not given way to this node.
     is_opposed: bool,
     probed_at: Time,
+    /// This node leaves the founding to others. It sends no probes, so this time does not count as listening.
+    stands_by: bool,
 }
 
 /// The state of the current session with the broker.
@@ -136,7 +138,7 @@ impl Contact {
     }
 
     fn probe_at(&self, node: &Situation<'_>) -> Option<Time> {
-        if !(node.is_running && node.is_connected) {
+        if !(node.is_running && node.is_connected) || self.stands_by {
             return None;
         }
         let due = [self.listening_probe_at(node), self.renewal_probe_at(node)];
@@ -199,6 +201,14 @@ impl SplitBrain {
         heartbeats.pop_front_if(|at| now >= *at + contact.longest_lease);
         if (heartbeats.back()).is_none_or(|at| now >= *at + HEARTBEAT_RESOLUTION) {
             heartbeats.push_back(now);
+        }
+    }
+
+    pub(crate) fn set_standing_by(&mut self, stands_by: bool, now: Time) {
+        if let Some(contact) = &mut self.contact
+            && (std::mem::replace(&mut contact.stands_by, stands_by) || stands_by)
+        {
+            contact.session.quiet_since = Some(now);
         }
     }
 

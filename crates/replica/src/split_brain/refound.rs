@@ -51,6 +51,8 @@ pub(super) struct Refounding {
     /// The last contact with a leader, or as leader with a quorum.
     contact_at: Time,
     majority_lost_at: Option<Time>,
+    /// The last term in which this node, as leader, has looked at the terms of all others.
+    led_in: Option<Term>,
     /// When to give the cluster up if its majority stays lost.
     pub(super) due: Option<Time>,
 }
@@ -102,9 +104,9 @@ impl Refounding {
         self.majority_lost_at.is_some()
     }
 
-    fn is_alive(&self, key: NodeKey) -> bool {
-        let mut births = self.births.values();
-        births.any(|birth| birth.has_answered && birth.claim.node.key == key)
+    fn is_alive(&self, key: NodeKey, name: &str) -> bool {
+        let birth = self.births.get(name);
+        birth.is_some_and(|birth| birth.has_answered && birth.claim.node.key == key)
     }
 }
 
@@ -140,7 +142,14 @@ impl SplitBrain {
         self.record_signs_of_life(node);
         if node.leads() {
             // A node that joins may remember a higher term than the founder could find.
-            let terms = node.presence.active().map(|other| Term(other.term));
+            let is_new = self.refounding.led_in.replace(node.term()) != Some(node.term());
+            let all = is_new.then(|| node.presence.active()).into_iter().flatten();
+            let changed = node
+                .presence
+                .pending_events()
+                .iter()
+                .filter_map(|it| node.presence.get(&it.node().name));
+            let terms = all.chain(changed).map(|other| Term(other.term));
             if let Some(term) = terms.max().filter(|term| *term > node.term()) {
                 self.on_told(0, term);
             }
@@ -221,6 +230,7 @@ impl SplitBrain {
             ..
         } = self.refounding;
         let since = contact_at.max(started_at.unwrap_or_default());
+        let since = since.max(node.presence.rush.answered_at);
         let restarted = since + node.time_limit(restart, WAIT_COMMITS);
         let reconnected = reconnected_at.map_or(restarted, |at| {
             at + node.time_limit(RECONNECT_TIME, WAIT_COMMITS)
@@ -250,15 +260,21 @@ impl SplitBrain {
     }
 
     fn is_majority_alive(&self, node: &Situation<'_>) -> bool {
+        let voters = node.voters();
         let is_alive = |key| match node.census {
             Some(census) => !census.is_silent(key),
-            None => key == node.key || self.refounding.is_alive(key),
+            None => {
+                key == node.key
+                    || voters
+                        .get(&key)
+                        .is_some_and(|name| self.refounding.is_alive(key, name))
+            }
         };
         let configuration = node.raft.map(|raft| raft.configuration());
         match configuration.filter(|known| known.all_voters().next().is_some()) {
             Some(configuration) => configuration.has_quorum(is_alive),
             // Nothing of the log has come yet: the founder is all that is known.
-            None => node.voters().into_keys().all(is_alive),
+            None => voters.keys().copied().all(is_alive),
         }
     }
 }

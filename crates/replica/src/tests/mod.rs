@@ -6,6 +6,7 @@
 mod auto;
 mod clients;
 mod compaction;
+mod crowds;
 mod delays;
 mod direct;
 mod electing;
@@ -57,6 +58,7 @@ mod steer;
 mod stories;
 mod take_over;
 mod tasks;
+mod throttle;
 mod tokens;
 mod twin;
 mod versions;

@@ -20,6 +20,7 @@ use protocol::wire::{
 use raft::{Durable, NodeKey, Persist, Time};
 
 use super::delays::{Delays, sender};
+use super::throttle::Throttle;
 use crate::client::requests::Token;
 use crate::formation::Lobby;
 use crate::replica::{Config, Effect, Event, Input, Replica, StopReason, TaskEnd};
@@ -69,6 +70,7 @@ pub(super) struct World {
     unicasts: u32,
     queue: VecDeque<(Time, Publish)>,
     pub(super) delays: Delays,
+    pub(super) throttle: Option<Throttle>,
     seeds: u16,
     tokens: u64,
 }
@@ -165,6 +167,7 @@ impl World {
             unicasts: 0,
             queue: VecDeque::new(),
             delays: Delays::default(),
+            throttle: None,
             seeds: 0,
             tokens: 0,
         }
@@ -258,6 +261,10 @@ impl World {
                 retained: true,
             });
         }
+        if let Some(throttle) = &mut self.throttle {
+            throttle.clear(who);
+            inputs.drain(2..).for_each(|kept| throttle.push(who, kept));
+        }
         self.step(who, inputs);
     }
 
@@ -350,6 +357,7 @@ impl World {
             let next = deadlines
                 .chain(delivery)
                 .chain(delayed)
+                .chain(self.throttle.as_ref().and_then(Throttle::next_round))
                 .min()
                 .unwrap_or(end);
             if next > end {
@@ -362,12 +370,14 @@ impl World {
             while let Some((who, input)) = self.delays.arrived(self.now) {
                 self.step(&who, vec![input]);
             }
-            let due: Vec<Name> = self.nodes.keys().cloned().collect();
-            for who in due {
-                let deadline = self.nodes[&who].deadline;
-                if deadline.is_some_and(|at| at <= self.now) {
-                    self.step(&who, vec![Input::Tick]);
-                }
+            let round = self.throttle.as_mut().map(|it| it.deliver(self.now));
+            for (who, inputs) in round.into_iter().flatten() {
+                self.step(&who, inputs);
+            }
+            let is_due = |node: &&Node| node.deadline.is_some_and(|at| at <= self.now);
+            let due = self.nodes.iter().filter(|(_, node)| is_due(node));
+            for who in Vec::from_iter(due.map(|(who, _)| who.clone())) {
+                self.step(&who, vec![Input::Tick]);
             }
             if self.now >= end {
                 break;
@@ -401,6 +411,13 @@ impl World {
             if self.is_deaf(&who, &publish.topic) {
                 continue;
             }
+            if let Some(throttle) = &mut self.throttle {
+                throttle.push(
+                    &who,
+                    Input::received(publish.topic.clone(), publish.payload.clone()),
+                );
+                continue;
+            }
             if self.delays.round_trips.is_empty() {
                 self.inject(who.as_str(), &publish.topic, &publish.payload);
                 continue;
@@ -428,10 +445,14 @@ impl World {
 
     fn receivers(&self, topic: &str) -> Vec<Name> {
         let level: Vec<&str> = topic.split('/').collect();
+        if let [.., "rpc" | "roll", to, _] = level[..]
+            && let Some((who, _)) = self.nodes.get_key_value(to)
+        {
+            return vec![who.clone()];
+        }
         let meant = |who: &&Name| match level.as_slice() {
             [.., "rpc" | "roll", "all", _] | [.., "nodes", _, "status"] => true,
             [.., "pair", _] => self.nodes[*who].config.tiebreaker.is_some(),
-            [.., "rpc" | "roll", to, _] => *to == who.as_str(),
             [.., "leader"] => self.nodes[*who].config.plan == Plan::Auto,
             _ => false,
         };

@@ -12,7 +12,7 @@ use crate::channel::peers::{Echo, Envelope, Received};
 use crate::channel::refused::Refused;
 use crate::name::Name;
 use crate::topic::Topic;
-use crate::wire::{Body, Handshake, Part, Value, from_slice, several};
+use crate::wire::{Body, Handshake, Holds, Part, Value, from_slice, several};
 
 /// How many topics are remembered as they were read. Beyond it all are forgotten: a sender that publishes
 /// under ever new names costs time, not memory.
@@ -134,7 +134,7 @@ impl Endpoint {
                     let bodies = bodies.iter().map(|Value(body)| &body[..]);
                     return self.each_of(from, &header, lobby, bodies);
                 }
-                if to_all && self.is_for_voters(&incoming.body) {
+                if to_all && self.is_for_others(&incoming.body) {
                     return Ok(Delivery::default());
                 }
                 self.hear_takes(&incoming);
@@ -142,7 +142,7 @@ impl Endpoint {
             }
             Received::Kept(bytes) => {
                 let incoming = self.incoming(from, &header, lobby, &bytes)?;
-                if to_all && self.is_for_voters(&incoming.body) {
+                if to_all && self.is_for_others(&incoming.body) {
                     return Ok(Delivery::default());
                 }
                 let delivery = self.admit_or_deliver(incoming, &header, to, now);
@@ -200,8 +200,11 @@ impl Endpoint {
         Ok(())
     }
 
-    fn is_for_voters(&self, body: &Body) -> bool {
-        self.observes && matches!(body, Body::Hello(_))
+    fn is_for_others(&self, body: &Body) -> bool {
+        let Body::Hello(hello) = body else {
+            return false;
+        };
+        self.observes || (self.defers_hellos && hello.holds == Holds::Nothing)
     }
 
     fn is_lobby(&self, cluster: ClusterId) -> Result<bool, FrameError> {

@@ -203,8 +203,10 @@ impl Replica {
             self.pace.broker = took;
             self.name_probe.round_trip = Some(took);
             self.announce_round_trip();
-            self.pace.stalls.on_round_trip(took);
-            self.measure_distance();
+            if !self.presence.rush.causes_load(self.now) {
+                self.pace.stalls.on_round_trip(took);
+                self.measure_distance();
+            }
             if self.is_broker(over) {
                 self.with_pair(|pair, node, _| pair.on_broker_answered(node));
             }

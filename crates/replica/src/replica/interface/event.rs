@@ -51,6 +51,13 @@ pub enum Event {
         /// The voters' names, or how many more nodes are needed. Empty: this node forms no cluster, and hears none.
         missing: Vec<String>,
     },
+    /// A node that may found a cluster has had none for a long time, and no trouble explains that.
+    SlowStart {
+        /// The node that is to found the cluster, or to let this one in.
+        awaited: Option<Name>,
+        /// How many other nodes are starting, if they are many.
+        crowd: Option<usize>,
+    },
     /// A voter went offline or came back.
     Voter {
         /// The voter's name.

@@ -13,7 +13,7 @@
 
 use std::time::Duration;
 
-use protocol::name::Metric;
+use protocol::name::{Metric, Name};
 use raft::{Configuration, Index, NodeKey, Time};
 
 use crate::presence::OBSERVER;
@@ -62,6 +62,8 @@ pub(crate) struct HandOverState {
     is_by_outage: bool,
     /// The configuration, the own rank and the preference for workers that the advantages were worked out with.
     compared: Option<(Index, Metric, bool)>,
+    /// The best nodes outside the cluster at that time, best first.
+    outsiders: Vec<(Metric, Name)>,
     deadline: Option<Time>,
 }
 
@@ -80,6 +82,7 @@ impl HandOverState {
             displaced: None,
             is_by_outage: false,
             compared: None,
+            outsiders: Vec::new(),
             deadline: None,
         }
     }
@@ -218,11 +221,20 @@ impl Replica {
             self.own_rank(),
             self.preference.prefers_workers,
         );
-        if self.hand_over.compared.replace(basis) == Some(basis) && !self.has_news_of_nodes() {
+        if self.hand_over.compared.replace(basis) == Some(basis)
+            && !self.has_news_of_leaders(raft.configuration())
+        {
             return;
         }
         let configuration = raft.configuration();
-        let mut nodes = self.possible_leaders(configuration);
+        let named = self.possible_leaders(configuration);
+        let mut nodes = Vec::from_iter(named.iter().map(|&(metric, _, key)| (metric, key)));
+        let outsiders = named
+            .into_iter()
+            .filter(|(.., key)| !configuration.is_member(*key));
+        self.hand_over.outsiders = outsiders
+            .filter_map(|(metric, name, _)| Some((metric, Name::new(name).ok()?)))
+            .collect();
         let (own, worst) = (self.endpoint.key, self.worst_voter(configuration));
         if let Some(history) = &mut self.hand_over.history {
             history.record(&nodes, self.now);
@@ -242,8 +254,27 @@ impl Replica {
         }
     }
 
+    /// Whether this step's presence events can change the possible leaders. Most statuses of a large site cannot.
+    fn has_news_of_leaders(&self, configuration: &Configuration) -> bool {
+        let best = &self.hand_over.outsiders;
+        let events = self.presence.pending_events().iter();
+        events
+            .map(|event| event.node())
+            .filter(|node| node.role != OBSERVER)
+            .any(|node| {
+                let mut members = configuration.all_members();
+                best.get(MAX_OUTSIDERS - 1)
+                    .is_none_or(|(metric, name)| (self.rank_of(node), &node.name) < (*metric, name))
+                    || best.iter().any(|(_, name)| *name == node.name)
+                    || members.any(|key| configuration.name(key) == Some(node.name.as_str()))
+            })
+    }
+
     /// The nodes online that could lead, best first: the voters, and all others where votes follow the nodes.
-    fn possible_leaders(&self, configuration: &Configuration) -> Vec<(Metric, NodeKey)> {
+    fn possible_leaders<'a>(
+        &'a self,
+        configuration: &'a Configuration,
+    ) -> Vec<(Metric, &'a str, NodeKey)> {
         let members = configuration.all_members().filter(|key| {
             !configuration.is_witness(*key) && (self.grows() || configuration.is_voter(*key))
         });
@@ -259,9 +290,6 @@ impl Replica {
         }
         nodes.sort_unstable();
         nodes
-            .iter()
-            .map(|&(metric, _, key)| (metric, key))
-            .collect()
     }
 
     /// Nodes without a metric count only if any node would do.

@@ -149,7 +149,8 @@ impl Replica {
     }
 
     fn on_silence(&mut self, length: Duration, kind: Silence) {
-        if length <= self.short_lease() || length > LONGEST_STALL {
+        let is_explained = self.presence.rush.causes_load(self.now);
+        if is_explained || length <= self.short_lease() || length > LONGEST_STALL {
             return;
         }
         self.pace.stalls.last_stall = Some((self.now, Some(length)));

@@ -157,7 +157,9 @@ impl Replica {
         let raft = self.raft.as_ref();
         let is_outside = raft.is_some_and(|raft| !raft.configuration().is_member(me));
         let is_wanted = || (self.lobby.is_auto() && self.grows()) || self.replaces_peer();
-        is_outside && is_wanted() && self.phase == Phase::Running
+        // By an outdated list of members, all nodes of a crowd would find room.
+        let waits = self.presence.rush.has_begun() && raft.is_some_and(Raft::is_behind);
+        is_outside && !waits && is_wanted() && self.phase == Phase::Running
     }
 
     /// Asks the leader to be a learner while the cluster has use for one.

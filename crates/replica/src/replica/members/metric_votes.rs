@@ -81,9 +81,25 @@ impl Replica {
         }
         let timeout = self.joining_time();
         self.metric_votes.ask_at = self.now + timeout;
-        self.request_membership(timeout);
-        self.send_requests();
+        if !self.is_outranked() {
+            self.request_membership(timeout);
+            self.send_requests();
+        }
         Some(self.metric_votes.ask_at)
+    }
+
+    /// Whether members that are at least as good as this node could take every vote. Votes move one at a time, so
+    /// a whole site can be better than the worst voter for a while.
+    fn is_outranked(&self) -> bool {
+        let Some(configuration) = self.raft.as_ref().map(Raft::configuration) else {
+            return false;
+        };
+        let members = configuration
+            .all_members()
+            .filter(|key| !configuration.is_witness(*key));
+        let as_good =
+            members.filter(|key| self.metric_of(*key).is_some_and(|it| it <= self.own_rank()));
+        as_good.count() > configuration.voters.len()
     }
 
     /// Gives the worst voter's vote to a better learner, at most once in a tenure.

@@ -42,7 +42,7 @@ impl Replica {
     /// When to tell: a node without a vote looks for no leader, and nothing else may happen to it.
     pub(crate) fn quorum_deadline(&self) -> Option<Time> {
         let since = self.quorum.missing_since.filter(|_| !self.is_fencing())?;
-        (!self.quorum.is_lost).then_some(since + self.told_after())
+        (!self.quorum.is_lost).then_some(self.told_at(since))
     }
 
     /// This node was cut off from every broker: how long others were missing meanwhile is unknown.
@@ -62,7 +62,7 @@ impl Replica {
     /// The trouble of a majority that is missing, unless it may be back in a moment.
     pub(crate) fn no_quorum(&self) -> Option<Trouble> {
         let since = self.quorum.missing_since?;
-        if self.now.since(since) < self.told_after() || self.is_fencing() {
+        if self.now < self.told_at(since) || self.is_fencing() {
             return None;
         }
         Some(self.missing_voters_since(since))
@@ -84,8 +84,12 @@ impl Replica {
     }
 
     /// Voters that have just connected take two link times to prove that they are there.
-    fn told_after(&self) -> Duration {
-        TOLD_AFTER.max(4 * self.pace.broker)
+    fn told_at(&self, missing_since: Time) -> Time {
+        let since = match self.quorum.is_lost {
+            true => missing_since,
+            false => missing_since.max(self.presence.rush.answered_at),
+        };
+        since + TOLD_AFTER.max(4 * self.pace.broker)
     }
 
     fn has_quorum(&self) -> bool {

@@ -53,6 +53,9 @@ const BATCH_BYTES: usize = 48 << 10;
 /// How often an entry is written: what comes meanwhile goes into the next.
 const GAP: Duration = Duration::from_millis(100);
 
+/// The same while a site starts: each entry costs every node a sync.
+const RUSH_GAP: Duration = Duration::from_secs(1);
+
 /// How often the metric of one node is written.
 const METRIC_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -132,6 +135,16 @@ impl Replica {
         &self.roll_call.agreed
     }
 
+    /// Whether a whole site is connecting, and no other node waits for this one. A new session would only add to the load.
+    pub fn expects_slow_broker(&self) -> bool {
+        self.presence.rush.causes_load(self.now) && !self.is_member(self.endpoint.key)
+    }
+
+    /// Whether the births of that site are still arriving, which cost far less if they are read in batches.
+    pub fn expects_births(&self) -> bool {
+        self.expects_slow_broker() && self.now < self.presence.rush.ends_at
+    }
+
     pub(crate) fn watching(&self) -> Watching<'_> {
         Watching {
             all: self.roll_call.watches_all,
@@ -189,6 +202,7 @@ impl Replica {
     /// A first session is up.
     pub(crate) fn expect_kept_births(&mut self) {
         self.roll_call.kept_births = false;
+        self.presence.rush.on_connected(self.now);
         self.roll_call.unheard_at = Some(self.now + KEPT_BIRTHS);
     }
 
@@ -232,7 +246,7 @@ impl Replica {
     /// Asks the nodes that are due, and sends the answers that are due.
     pub(crate) fn call_the_roll(&mut self) {
         self.take_over_unheard();
-        if self.presence.deadline().is_some_and(|at| at <= self.now) {
+        if self.next_question().is_some_and(|at| at <= self.now) {
             let challenge = self.endpoint.nonces.draw();
             let asks = self.presence.due(challenge, self.now);
             self.ask_roll(challenge, asks);
@@ -247,6 +261,18 @@ impl Replica {
             let present = Body::RollAnswer(RollAnswer { echo, birth });
             self.endpoint.call(Some(&to), &present);
         }
+    }
+
+    /// Questions wait for the end of a rush, unless an election may need the answers. Most nodes prove that they are
+    /// alive as they join, and so does the leader.
+    fn next_question(&self) -> Option<Time> {
+        let (due, rush) = (self.presence.deadline()?, &self.presence.rush);
+        Some(match self.role() {
+            None if self.lobby.stands_by(self.now) => return None,
+            None => due.max(rush.answered_at),
+            Some(Role::Learner | Role::Leader) => due.max(rush.ends_at),
+            Some(_) => due,
+        })
     }
 
     fn ask_roll(&mut self, challenge: u64, asks: Asks) {
@@ -327,7 +353,7 @@ impl Replica {
 
     pub(crate) fn roll_call_deadline(&self) -> Option<Time> {
         let answers = self.roll_call.answers.iter().map(|(at, ..)| *at).min();
-        [answers, self.presence.deadline(), self.unheard_deadline()]
+        [answers, self.next_question(), self.unheard_deadline()]
             .into_iter()
             .flatten()
             .min()
@@ -444,7 +470,8 @@ impl Replica {
         }
         if !batch.is_empty() {
             ledger.pending.clone_from(&batch);
-            ledger.next_at = self.now + GAP;
+            let is_busy = self.presence.rush.causes_load(self.now);
+            ledger.next_at = self.now + if is_busy { RUSH_GAP } else { GAP };
         }
         self.roll_call.ledger = Some(ledger);
         batch

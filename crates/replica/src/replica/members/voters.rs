@@ -22,6 +22,10 @@ const GRACE: Duration = Duration::from_secs(5);
 /// The interval at which a cluster that is still not formed is reported again.
 const REMINDER: Duration = Duration::from_secs(600);
 
+/// How long a start may take before it is reported, and the same in commits.
+const SLOW_START: Duration = Duration::from_secs(15);
+const SLOW_START_COMMITS: u32 = 15;
+
 /// The last reports on the voters.
 #[derive(Default)]
 pub(crate) struct VoterReports {
@@ -32,6 +36,7 @@ pub(crate) struct VoterReports {
     /// Names of the voters and of the learners as last reported.
     members: Option<(Vec<String>, Vec<String>)>,
     waiting: Option<Waiting>,
+    slow_start_at: Option<Time>,
 }
 
 /// One voter, as last reported.
@@ -56,6 +61,7 @@ impl Replica {
             self.voter_reports.waiting = None;
             return;
         }
+        self.report_slow_start();
         let (now, reports) = (self.now, &mut self.voter_reports);
         // Voters that start side by side have the first interval to find each other.
         let waiting = reports.waiting.get_or_insert(Waiting {
@@ -75,6 +81,21 @@ impl Replica {
             if !missing.is_empty() || founds_nothing {
                 self.event(Event::Waiting { missing });
             }
+        }
+    }
+
+    fn report_slow_start(&mut self) {
+        let limit = self.now + self.time_limit(SLOW_START, SLOW_START_COMMITS);
+        let due = self.voter_reports.slow_start_at.get_or_insert(limit);
+        if !self.lobby.may_found()
+            || self.lobby.lacks_replicas
+            || self.lobby.standing_trouble().is_some()
+        {
+            *due = limit;
+        } else if self.now >= *due {
+            *due = self.now + REMINDER;
+            let (awaited, crowd) = (self.lobby.awaited_node(), self.lobby.crowd_size());
+            self.event(Event::SlowStart { awaited, crowd });
         }
     }
 
@@ -158,6 +179,7 @@ impl Replica {
     /// This node was cut off from every broker: until the others are heard again, nothing is known of them.
     pub(crate) fn expect_voters_anew(&mut self) {
         let since = self.now;
+        self.voter_reports.slow_start_at = None;
         for seen in self.voter_reports.seen.values_mut() {
             if *seen == Seen::Now(VoterState::Online) {
                 *seen = Seen::NotYet { since };

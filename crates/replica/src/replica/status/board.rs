@@ -8,6 +8,7 @@ use protocol::channel::link::{Live, Session};
 use protocol::tags::Tags;
 use raft::{Role, Time};
 
+use crate::presence::window::{MAX_WINDOW, draw_in};
 use crate::presence::{Condition, Status};
 use crate::replica::status::WITNESS;
 use crate::replica::status::consumers::MissingConsumers;
@@ -19,6 +20,9 @@ const STATUS_GAP: Duration = Duration::from_millis(100);
 
 /// How often a status is put back at most, where another MQTT client keeps replacing it.
 const MAX_STATUS_GAP: Duration = Duration::from_secs(30);
+
+/// The broker's time for each delivery of a status that can wait.
+const DELIVERY_TIME: Duration = Duration::from_millis(1);
 
 /// The contents of this node's status, and when it is published.
 #[derive(Default)]
@@ -35,6 +39,8 @@ pub(crate) struct StatusBoard {
     pub(crate) published: Option<Condition>,
     /// No status is published before this.
     pub(crate) next_at: Time,
+    /// Until then, having joined without a vote is no reason for a new status.
+    pub(crate) role_at: Option<Time>,
     /// The pause after a status that was put back.
     gap: Duration,
     /// Another MQTT client has replaced the status.
@@ -60,6 +66,15 @@ impl Replica {
     /// Replaces this node's tags. The next steps publish them.
     pub(crate) fn set_tags(&mut self, tags: Tags) {
         self.board.tags = tags;
+    }
+
+    /// Spreads out the statuses of a crowd that joins at once. All go to all, and would hold up the leader's heartbeats.
+    pub(crate) fn delay_new_role(&mut self) {
+        if let Some(nodes) = self.lobby.crowd_size() {
+            let window = MAX_WINDOW.min(DELIVERY_TIME * nodes as u32 * nodes as u32);
+            let delay = draw_in(&mut self.endpoint.nonces, window.as_millis() as u32);
+            self.board.role_at = Some(self.now + window / 2 + delay);
+        }
     }
 
     pub(super) fn condition(&self) -> Condition {
@@ -119,6 +134,9 @@ impl Replica {
         // Every node hears every status: an election must not make a thousand observers speak at once.
         if !self.is_voter(self.endpoint.key) {
             condition.term = published.term;
+        }
+        if self.board.role_at > Some(self.now) && !self.is_member(self.endpoint.key) {
+            condition.role = published.role;
         }
         *published != condition
     }
