@@ -85,11 +85,19 @@ impl<F: DiskFile> Preparation<F> {
 
     /// Zeros the next share.
     pub(crate) fn step(&mut self) -> Result<(), DiskError> {
+        self.zero_until(self.size.min(self.zeroed + STEP))
+    }
+
+    /// Zeros all that is left, with one sync.
+    pub(crate) fn zero_rest(&mut self) -> Result<(), DiskError> {
+        self.zero_until(self.size)
+    }
+
+    fn zero_until(&mut self, until: usize) -> Result<(), DiskError> {
         // Small writes: the page cache then takes pages, not large folios, of which every later
         // append would have to write back more (docs/internals/disk.md).
         const PIECE: usize = 16 << 10;
         let name = files::SEGMENT_TMP;
-        let until = self.size.min(self.zeroed + STEP);
         while self.zeroed < until {
             let piece = PIECE.min(until - self.zeroed);
             self.file

@@ -221,9 +221,7 @@ impl<D: Disk> Store<D> {
         };
         let segment_bytes = segment_bytes(options);
         let mut first = Preparation::begin(&disk, key, 1, segment_bytes)?;
-        while !first.is_zeroed() {
-            first.step()?;
-        }
+        first.zero_rest()?;
         let mut store = Store {
             active: first.finish(&disk)?,
             disk,
