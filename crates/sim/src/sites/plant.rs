@@ -132,6 +132,8 @@ impl World {
         // With a machine off already, only systemd can tell a node that the last one stops too.
         let is_told = nodes.iter().any(|host| self.hosts[*host].process.is_none());
         let back_at = self.now + 40 * SECOND;
+        // A commit crosses the link four times. Catching up and ending the old locks take several of them.
+        let broken_for = BROKEN_FOR + 3 * 4 * self.weather.delay_max;
         for (n, host) in nodes
             .iter()
             .cycle()
@@ -144,12 +146,12 @@ impl World {
                 self.now + n as u64 * gap,
                 SiteEvent::ShutDown { host, is_told },
             );
-            self.switch_on_at(host, back_at + if host == broken { BROKEN_FOR } else { 0 });
+            self.switch_on_at(host, back_at + if host == broken { broken_for } else { 0 });
         }
         if is_sound {
             let faults = self.sites.plant.faults;
             self.expect(
-                back_at + BROKEN_FOR - SECOND,
+                back_at + broken_for - SECOND,
                 SiteEvent::ProgramIsDue { faults },
             );
         }
