@@ -344,7 +344,7 @@ impl Claim {
     }
 
     /// Whether `other` is an older word of the same process, whichever broker brings it.
-    pub(super) fn is_newer_than(&self, other: &Claim) -> bool {
+    pub(crate) fn is_newer_than(&self, other: &Claim) -> bool {
         self.is_of_process(other) && other.count < self.count
     }
 

@@ -5,7 +5,7 @@
 //! found without waiting for the old cluster. If that comes back, the two meet as any two clusters do
 //! (`handshake.rs`): one of them leads, and the other ends.
 //!
-//! A voter counts as alive from its first answer in this node's MQTT session until its will. A retained status proves
+//! A voter counts as alive from its first answer or new status in this node's MQTT session until its will. A retained status proves
 //! nothing, since a broker that loses power keeps the statuses and publishes no wills. No will crosses a bridge that is
 //! cut either, so the smaller side stays without a leader for as long as its sessions last.
 //!
@@ -60,6 +60,10 @@ pub(super) struct Refounding {
 struct Birth {
     claim: Claim,
     has_answered: bool,
+    /// Its status has changed in this session. A node that gets a vote after its arrival is never asked for an answer.
+    is_renewed: bool,
+    /// It is a voter that has answered, or whose renewed status still counts as online.
+    is_alive: bool,
     /// The voter was asked for its keys since the majority was lost.
     is_asked: bool,
 }
@@ -93,6 +97,9 @@ impl Refounding {
             let same = known.filter(|birth| birth.claim.process() == claim.process());
             let birth = Birth {
                 has_answered: same.is_some_and(|birth| birth.has_answered),
+                is_renewed: same
+                    .is_some_and(|birth| birth.is_renewed || claim.is_newer_than(&birth.claim)),
+                is_alive: same.is_some_and(|birth| birth.is_alive),
                 is_asked: false,
                 claim: claim.clone(),
             };
@@ -106,7 +113,7 @@ impl Refounding {
 
     fn is_alive(&self, key: NodeKey, name: &str) -> bool {
         let birth = self.births.get(name);
-        birth.is_some_and(|birth| birth.has_answered && birth.claim.node.key == key)
+        birth.is_some_and(|birth| birth.is_alive && birth.claim.node.key == key)
     }
 }
 
@@ -195,8 +202,7 @@ impl SplitBrain {
     fn ask_voters_for_keys(&mut self) {
         let is_new_loss = !self.refounding.is_majority_lost();
         for (name, birth) in &mut self.refounding.births {
-            if birth.has_answered && (!std::mem::replace(&mut birth.is_asked, true) || is_new_loss)
-            {
+            if birth.is_alive && (!std::mem::replace(&mut birth.is_asked, true) || is_new_loss) {
                 self.actions
                     .push(Action::Ask(name.clone(), birth.claim.node.key));
             }
@@ -208,12 +214,15 @@ impl SplitBrain {
             self.refounding.contact_at = self.refounding.contact_at.max(at);
         }
         for voter in node.voters().into_values() {
-            if let Some(birth) = self.refounding.births.get_mut(voter.as_str())
-                && let Standing::There(other, process) =
-                    node.presence.standing(&birth.claim.node.name)
-            {
+            let Some(birth) = self.refounding.births.get_mut(voter.as_str()) else {
+                continue;
+            };
+            let standing = node.presence.standing(&birth.claim.node.name);
+            if let Standing::There(other, process) = standing {
                 birth.has_answered |= birth.claim.process() == (other.key, process);
             }
+            birth.is_alive =
+                birth.has_answered || birth.is_renewed && matches!(standing, Standing::Doubtful);
         }
     }
 
