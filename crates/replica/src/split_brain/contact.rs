@@ -146,13 +146,19 @@ impl Contact {
     }
 
     /// A node that may soon lead probes while it listens, to notice lost messages, and once more when its wait ends.
+    /// One that has yet to create its cluster goes on slowly, since a long silence would restart the wait.
     fn listening_probe_at(&self, node: &Situation<'_>) -> Option<Time> {
         let may_lead =
             node.leads() || node.raft.is_none() || (!node.is_led && node.is_voter(node.key));
         let ends_at = self
             .listens_until(node)
-            .filter(|_| may_lead && self.confirmed.is_none());
-        let ends_at = ends_at.filter(|at| self.session.heard_until < Some(*at))?;
+            .filter(|_| may_lead && self.confirmed.is_none())?;
+        if self.session.heard_until >= Some(ends_at) {
+            return node
+                .raft
+                .is_none()
+                .then(|| self.probed_at + self.longest_lease / 3);
+        }
         let next = self.probed_at + LISTENING_PROBES.max(round_trip(node) / 2);
         Some(if self.probed_at < ends_at {
             next.min(ends_at)
