@@ -415,13 +415,13 @@ impl Publisher {
         self.link.round_trip()
     }
 
-    /// Adapts the session to a busy broker. A patient session waits longer for a broker that is silent, and one that
-    /// reads in batches trades latency for fewer wake-ups.
-    pub fn expect_load(&self, is_patient: bool, reads_in_batches: bool) {
+    /// Adapts the session to a busy broker. A patient session waits longer for a broker that is silent. A pause after
+    /// each short read trades latency for fewer wake-ups.
+    pub fn expect_load(&self, is_patient: bool, read_pause: Duration) {
         self.link.is_patient.store(is_patient, Ordering::Relaxed);
         self.link
-            .reads_in_batches
-            .store(reads_in_batches, Ordering::Relaxed);
+            .read_pause_ms
+            .store(read_pause.as_millis() as u64, Ordering::Relaxed);
     }
 
     /// Whether the broker of the latest session has an address of this machine.

@@ -155,7 +155,7 @@ pub(crate) struct Link {
     pub(crate) is_silent: AtomicBool,
     /// See [`crate::Publisher::expect_load`].
     pub(crate) is_patient: AtomicBool,
-    pub(crate) reads_in_batches: AtomicBool,
+    pub(crate) read_pause_ms: AtomicU64,
     pub(crate) wanted: Subscriptions,
     pub(crate) inbound: Queue<Event>,
     /// The session that is up, or 0.
@@ -190,7 +190,7 @@ impl Link {
             is_v5: AtomicBool::new(false),
             is_silent: AtomicBool::new(false),
             is_patient: AtomicBool::new(false),
-            reads_in_batches: AtomicBool::new(false),
+            read_pause_ms: AtomicU64::new(0),
             wanted: Subscriptions::default(),
             inbound: Queue::new(options.inbound_queue, options.inbound_bytes),
             epoch: AtomicU64::new(0),

@@ -54,8 +54,8 @@ use crate::raft::{Raft, State};
 /// The time over which answers are counted.
 const WINDOW: Duration = Duration::from_millis(10);
 
-/// How many askers get something within it: each at most `max_in_flight` messages of
-/// `max_append_bytes`. The others are told to come again.
+/// How many full answers are sent within it, each of `max_in_flight` messages of `max_append_bytes`, or as many messages
+/// in shorter answers. Further askers are told to come again.
 const MAX_SERVED: usize = 4;
 
 /// How many get any answer at all within it.
@@ -177,25 +177,25 @@ impl Fetching {
     }
 }
 
-/// The askers that this node has answered within the last [`WINDOW`], and whether with any data.
+/// The askers that this node has answered within the last [`WINDOW`], and with how many messages of data.
 #[derive(Debug, Default)]
-pub(crate) struct Serving(VecDeque<(Time, NodeKey, bool)>);
+pub(crate) struct Serving(VecDeque<(Time, NodeKey, usize)>);
 
 impl Serving {
     /// Whether `from` may be answered at all at `now`, and with more than a word.
-    fn admit(&mut self, from: NodeKey, now: Time) -> Option<bool> {
+    fn admit(&mut self, from: NodeKey, full_answer: usize, now: Time) -> Option<bool> {
         while self
             .0
             .pop_front_if(|(at, ..)| *at + WINDOW <= now)
             .is_some()
         {}
         let gap = WINDOW / ASKER_SHARE;
-        let lately = |(at, key, _): &(Time, NodeKey, bool)| *key == from && now < *at + gap;
+        let lately = |(at, key, _): &(Time, NodeKey, usize)| *key == from && now < *at + gap;
         if self.0.len() >= MAX_ANSWERED || self.0.iter().any(lately) {
             return None;
         }
-        let served = self.0.iter().filter(|(.., served)| *served).count();
-        Some(served < MAX_SERVED)
+        let sent: usize = self.0.iter().map(|(.., messages)| messages).sum();
+        Some(sent <= (MAX_SERVED - 1) * full_answer)
     }
 }
 
@@ -348,7 +348,9 @@ impl Raft {
         let drawn = self.rng.below(Duration::from_micros(1 << 16)).as_micros() as usize;
         let offset = *self.fetching.offset.get_or_insert(drawn);
         // Without another voter to ask, as long is waited: the others may show themselves.
-        let count = others.len().max(usize::from(!is_sole_voter));
+        // A node of a crowd has received their statuses already.
+        let awaits_others = !is_sole_voter && self.pace.broadcast_time.is_zero();
+        let count = others.len().max(usize::from(awaits_others));
         let round = TIMES * count + 1;
         let source = match turn % round / TIMES {
             n if n == count => leader,
@@ -544,16 +546,18 @@ impl Raft {
         if self.sessions.is_empty() || (!leads && self.following.leader.is_none()) {
             return;
         }
-        let Some(serves) = self.serving.admit(from, self.now) else {
+        let Some(serves) = self
+            .serving
+            .admit(from, self.options.max_in_flight, self.now)
+        else {
             return;
         };
         let answers = match serves {
             true => self.answers(request),
             false => Vec::new(),
         };
-        let served = !answers.is_empty();
-        self.serving.0.push_back((self.now, from, served));
-        if !served {
+        self.serving.0.push_back((self.now, from, answers.len()));
+        if answers.is_empty() {
             return self.send_when_durable(from, Body::Fetched(Fetched::Nothing));
         }
         for answer in answers {

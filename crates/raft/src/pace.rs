@@ -50,6 +50,8 @@ const DISK_PROBE_PERIOD: Duration = Duration::from_secs(15 * 60);
 pub(crate) struct Pace {
     /// Round trips to the broker.
     pub(crate) broker: LastThree,
+    /// See [`Raft::set_broadcast_time`].
+    pub(crate) broadcast_time: Duration,
     disk: LastThree,
     /// The write that is being timed, and when it was handed to the disk.
     write: Option<(PersistSeq, Time)>,

@@ -683,9 +683,14 @@ impl Raft {
     /// but one slow moment must not make an election slow.
     pub fn rank_delay(&self) -> Duration {
         let longest = self.options.election_timeout / MAX_RANK_DELAY_SHARE;
-        let measured = (2 * self.pace.broker.usual()).min(longest);
+        let measured = (2 * self.pace.broker.usual() + self.pace.broadcast_time).min(longest);
         let least = self.options.rank_delay.max(self.slow_candidacy_time());
         least.max(measured)
+    }
+
+    /// Sets how much longer a message to all nodes takes than one to a single node. Ranks and retries allow for it.
+    pub fn set_broadcast_time(&mut self, time: Duration) {
+        self.pace.broadcast_time = time;
     }
 
     // Writing: gathered through a step, handed out at its end, confirmed later.

@@ -342,6 +342,7 @@ impl Session {
     pub(crate) async fn pump(&mut self, link: &Link, stop: &mut watch::Receiver<Stop>) -> Ended {
         self.clock.heard();
         let mut timer = std::pin::pin!(sleep_until(self.clock.next_check(self.is_blocked())));
+        let mut drained_at: Option<Instant> = None;
         loop {
             // Read first, so that `advance` has released all PUBACKs before a disconnect.
             let asked = *stop.borrow();
@@ -366,17 +367,22 @@ impl Session {
             }
             let (blocked, writing) = (self.is_blocked(), !self.tx.is_empty() || self.needs_flush);
             let repeat_at = self.repeats.next_due().filter(|_| self.may_repeat());
-            let wake_at = asked.deadline().into_iter().chain(repeat_at).min();
+            let read_pause = Duration::from_millis(link.read_pause_ms.load(Ordering::Relaxed));
+            let read_at = drained_at
+                .map(|at| at + read_pause)
+                .filter(|at| Instant::now() < *at);
+            let wake_at = [asked.deadline(), repeat_at, read_at]
+                .into_iter()
+                .flatten()
+                .min();
             reserve(&mut self.rx);
             let result = select! {
-                read = self.reader.read_buf(&mut self.rx), if !blocked => {
+                read = self.reader.read_buf(&mut self.rx), if !blocked && read_at.is_none() => {
                     if let Some(pause) = self.persistent.as_ref().and_then(Persistent::read_pause) {
                         tokio::time::sleep(pause).await;
                     }
-                    match link.reads_in_batches.load(Ordering::Relaxed) {
-                        true => self.read_batch(read).await,
-                        false => self.on_read(read),
-                    }
+                    drained_at = (!read_pause.is_zero() && self.drain_short_batch()).then(Instant::now);
+                    self.on_read(read)
                 }
                 written = write_out(&mut self.writer, &mut self.tx, &mut self.needs_flush), if writing => {
                     self.clock.spoke();
@@ -407,18 +413,19 @@ impl Session {
         }
     }
 
-    /// Waits for more after a short read. Long ones go through at once, so that the broker's queue does not grow.
-    async fn read_batch(&mut self, first: io::Result<usize>) -> io::Result<()> {
-        const FULL_BATCH: usize = 2 << 10;
-        const PAUSE: Duration = Duration::from_millis(250);
+    /// Reads what else has arrived. Returns false if that is so much that a pause would let the broker's queue grow.
+    fn drain_short_batch(&mut self) -> bool {
+        const LONG_BATCH: usize = 4 << 10;
 
-        self.on_read(first)?;
-        if self.rx.len() < FULL_BATCH {
-            tokio::time::sleep(PAUSE).await;
-            // If the connection has ended, the next read fails too, after the first bytes were delivered.
-            let _ = self.reader.read_buf(&mut self.rx).now_or_never();
+        while self.rx.len() < LONG_BATCH {
+            match self.reader.read_buf(&mut self.rx).now_or_never() {
+                None => return true,
+                Some(Ok(1..)) => {}
+                // The next read reports the end of the connection, after these bytes were delivered.
+                Some(_) => break,
+            }
         }
-        Ok(())
+        false
     }
 
     /// Does everything that needs no waiting.

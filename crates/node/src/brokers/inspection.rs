@@ -10,6 +10,7 @@ use replica::{Name, Topics};
 use tokio::time::timeout;
 
 use super::identity::{SYSTEM_TOPICS, identify};
+use super::setup::random;
 use crate::doctor::AsTiebreaker;
 use crate::handle::shared::Shared;
 use crate::messaging::Endpoint;
@@ -25,6 +26,10 @@ const MAX_MESSAGES: usize = 1_024;
 /// How many offline nodes keep their statuses, and how many further statuses one new node removes.
 const KEPT_STATUSES: usize = 8;
 const MAX_REMOVED: usize = 16;
+
+/// Each node beyond a small site lengthens the time over which the removals are spread by one turn.
+const SMALL_SITE: usize = 10;
+const TURN: Duration = Duration::from_secs(2);
 
 /// Warns once, unless the broker is a single process. It looks again after each outage, since a new bridge needs a restart.
 pub(crate) async fn warn_of_trusted_broker(endpoint: &Endpoint, shared: &Shared) -> Option<()> {
@@ -69,7 +74,18 @@ pub(crate) async fn remove_abandoned_topics(
     topics: &Topics,
 ) -> Option<()> {
     let mut status = shared.status.subscribe();
-    status.wait_for(|it| it.connected).await.ok()?;
+    status
+        .wait_for(|it| it.leader.is_some() && !it.voters.is_empty())
+        .await
+        .ok()?;
+    // Each node reads all statuses here, so the nodes of a large site take turns.
+    let turns = shared.online.count().saturating_sub(SMALL_SITE) as u32;
+    tokio::time::sleep(
+        TURN * u32::from_le_bytes(random().ok()?)
+            .checked_rem(turns)
+            .unwrap_or(0),
+    )
+    .await;
     let (publisher, mut events) =
         connect(endpoint, &[&format!("{}/nodes/+/status", topics.root())]).await?;
     let statuses = collect(&mut events, STATUS_PAUSE).await;

@@ -172,9 +172,9 @@ impl Links {
     }
 
     /// See [`Publisher::expect_load`].
-    pub(crate) fn expect_load(&self, is_patient: bool, reads_in_batches: bool) {
+    pub(crate) fn expect_load(&self, is_patient: bool, read_pause: Duration) {
         for one in &self.links {
-            one.publisher.expect_load(is_patient, reads_in_batches);
+            one.publisher.expect_load(is_patient, read_pause);
         }
     }
 

@@ -222,7 +222,7 @@ impl Driver {
         self.sessions.repeat_as_leader(&self.replica);
         self.sessions.links.expect_load(
             self.replica.expects_slow_broker(),
-            self.replica.expects_births(),
+            self.replica.read_pause(),
         );
         // Counted before the pending requests fail, so that their callers know to ask again.
         let retires = |effect| matches!(effect, &Effect::Event(Event::Retired(_)));

@@ -108,6 +108,8 @@ pub struct Endpoint {
     pub deaf_to_lobby: bool,
     /// It ignores the hellos of empty nodes to all for now, because many nodes may be starting.
     pub defers_hellos: bool,
+    /// It starts no handshake for a request for votes, because it is one of many nodes that have none.
+    pub ignores_candidates: bool,
     /// The process has had sessions with several brokers, so that each frame comes more than once.
     pub has_several: bool,
     /// Never repeats within an incarnation, whatever the cluster: with the frame key it makes
@@ -155,6 +157,7 @@ impl Endpoint {
             observes: false,
             deaf_to_lobby: false,
             defers_hellos: false,
+            ignores_candidates: false,
             has_several: false,
             sequence: 0,
             out: Vec::new(),

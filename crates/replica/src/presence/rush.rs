@@ -9,7 +9,7 @@ use std::time::Duration;
 use protocol::name::Name;
 use raft::Time;
 
-use super::MAX_NODES;
+use super::{MAX_NODES, Presence};
 
 /// How many other nodes make a crowd.
 pub(crate) const CROWD: usize = 10;
@@ -20,11 +20,12 @@ const BIRTH_GAP: Duration = Duration::from_secs(1);
 /// The time that the voters get for each node, when all ask them at the end of a rush.
 const ANSWER_TIME: Duration = Duration::from_millis(10);
 
-/// How much longer a site stays busy, while its nodes catch up and the votes move.
+/// How much longer a site stays busy, while its nodes catch up and the votes move, and what each node adds to that.
 const SETTLING: Duration = Duration::from_secs(10);
+const SETTLING_EACH: Duration = Duration::from_millis(50);
 
-/// From so many nodes on, a rush can overload the broker or a machine.
-const HEAVY: usize = 2 * CROWD;
+/// The time that a message to all may take for each node of a crowd.
+const DELIVERY_TIME: Duration = Duration::from_micros(500);
 
 /// Whether the births of so many nodes in this time are a rush.
 pub(crate) fn is_rush(nodes: usize, elapsed: Duration) -> bool {
@@ -40,6 +41,9 @@ pub(crate) struct Rush {
     pub(crate) ends_at: Time,
     /// When the questions that have waited for its end should be answered.
     pub(crate) answered_at: Time,
+    settled_at: Time,
+    /// When all nodes should have a leader again, and have made their handshakes with it.
+    pub(crate) greeted_at: Time,
 }
 
 impl Rush {
@@ -55,7 +59,7 @@ impl Rush {
 
     /// Whether delays at this time may be due to the rush, and so say nothing about the link.
     pub(crate) fn causes_load(&self, at: Time) -> bool {
-        self.nodes.len() >= HEAVY && self.has_begun() && at < self.answered_at + SETTLING
+        at < self.settled_at
     }
 
     /// A node that keeps restarting counts once, so it cannot prolong a rush for ever.
@@ -67,6 +71,31 @@ impl Rush {
         if is_rush(nodes, now.since(self.connected_at)) {
             self.ends_at = now + BIRTH_GAP;
             self.answered_at = self.ends_at + ANSWER_TIME * nodes as u32;
+            self.settled_at = self.answered_at + SETTLING + SETTLING_EACH * nodes as u32;
+        }
+    }
+}
+
+impl Presence {
+    /// About how many other nodes get every status, or zero if they are no crowd.
+    fn crowd(&self) -> u32 {
+        let nodes = self.rush.nodes.len().min(self.nodes.len());
+        if nodes >= CROWD { nodes as u32 } else { 0 }
+    }
+
+    /// How long the broker may take to pass a message on to a crowd.
+    pub(crate) fn broadcast_time(&self) -> Duration {
+        DELIVERY_TIME * self.crowd()
+    }
+
+    pub(crate) fn on_leader_changed(&mut self, is_elected: bool, now: Time) {
+        if self.crowd() > 0 {
+            let each = if is_elected {
+                ANSWER_TIME
+            } else {
+                SETTLING_EACH
+            };
+            self.rush.greeted_at = now + each * self.crowd();
         }
     }
 }

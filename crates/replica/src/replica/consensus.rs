@@ -190,7 +190,10 @@ impl Replica {
                 {
                     self.release_backing();
                 }
-                if let Some(name) = self.name_of(to) {
+                // A node without a log knows the voters that it fetches from only by their statuses.
+                let by_status =
+                    || Some(self.presence.active().find(|it| it.key == to)?.name.clone());
+                if let Some(name) = self.name_of(to).or_else(by_status) {
                     self.endpoint
                         .send(&name, &Body::Consensus(message, Some(to)));
                 }
@@ -291,6 +294,7 @@ impl Replica {
         if leader != self.consensus.last_leader {
             self.consensus.last_leader = leader;
             self.on_leader_known(leader.is_some());
+            self.presence.on_leader_changed(leader.is_some(), self.now);
             self.requests.on_new_leader(self.now);
         }
         if self.role() == Some(Role::Leader) {

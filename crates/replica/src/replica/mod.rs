@@ -25,6 +25,7 @@ mod identity;
 mod inputs;
 mod interface;
 mod leadership;
+mod load;
 mod members;
 mod pair;
 mod serve;

@@ -63,6 +63,11 @@ impl IntoIterator for Delivery {
     }
 }
 
+fn asks_for_votes(body: &Body) -> bool {
+    use raft::message::Body::{RequestPreVote, RequestVote};
+    matches!(body, Body::Consensus(it, _) if matches!(it.body, RequestPreVote(_) | RequestVote(_)))
+}
+
 impl Endpoint {
     /// The processes admitted since the last call.
     pub fn take_admitted(&mut self) -> Vec<(Name, NodeKey, Incarnation)> {
@@ -142,7 +147,8 @@ impl Endpoint {
             }
             Received::Kept(bytes) => {
                 let incoming = self.incoming(from, &header, lobby, &bytes)?;
-                if to_all && self.is_for_others(&incoming.body) {
+                let is_ignored = self.ignores_candidates && asks_for_votes(&incoming.body);
+                if to_all && (is_ignored || self.is_for_others(&incoming.body)) {
                     return Ok(Delivery::default());
                 }
                 let delivery = self.admit_or_deliver(incoming, &header, to, now);

@@ -13,7 +13,7 @@ use raft::Time;
 use crate::backing::Promise;
 use crate::formation::evidence::KeysOnDisk;
 use crate::presence::OBSERVER;
-use crate::replica::{Phase, Replica};
+use crate::replica::Replica;
 
 /// What a node passes on to the one that replaces it in the same process, after its cluster has ended.
 #[derive(Clone, Debug, Default)]
@@ -68,17 +68,6 @@ impl Replica {
         if self.live.has_broker() {
             self.lobby.await_own_status(self.now);
         }
-    }
-
-    /// Tells the endpoint which handshakes the next frame, on this topic, is worth.
-    pub(crate) fn limit_handshakes(&mut self, topic: &Topic) {
-        if let Topic::Broadcast { from } = topic {
-            let is_probing = self.phase != Phase::Running;
-            self.endpoint.defers_hellos = self.lobby.ignores_hello(from, is_probing, self.now);
-        }
-        // The other members may need a handshake for an election.
-        self.endpoint.peers.is_busy = self.presence.rush.causes_load(self.now)
-            && (self.leads() || !self.is_member(self.endpoint.key));
     }
 
     /// A frame that was refused may still tell that others are there.

@@ -64,6 +64,10 @@ impl NameProbe {
         }
     }
 
+    pub(crate) fn is_under_way(&self) -> bool {
+        !self.probes.is_empty()
+    }
+
     /// Stops waiting for answers whose time is over.
     pub(crate) fn on_time(&mut self, now: Time) {
         self.reprobing.take_if(|until| now >= *until);
@@ -206,6 +210,8 @@ impl Replica {
             if !self.presence.rush.causes_load(self.now) {
                 self.pace.stalls.on_round_trip(took);
                 self.measure_distance();
+            } else {
+                self.pace.stalls.on_loaded_round_trip(took);
             }
             if self.is_broker(over) {
                 self.with_pair(|pair, node, _| pair.on_broker_answered(node));

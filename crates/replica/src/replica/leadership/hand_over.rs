@@ -35,6 +35,9 @@ const AFTER_OUTAGE: Duration = Duration::from_secs(10);
 const BEST_AWAITED: Duration = Duration::from_secs(1);
 const BEST_AWAITED_COMMITS: u32 = 6;
 
+/// What a large site adds to that, since each new leader costs a handshake with every node.
+const BEST_AWAITED_BROADCASTS: u32 = 50;
+
 /// How many of the best nodes that are no members are compared. It bounds how many ask to join at once.
 const MAX_OUTSIDERS: usize = 8;
 
@@ -193,11 +196,18 @@ impl Replica {
         self.hand_over.deadline = successor.map(|(_, at)| at).filter(|at| *at > self.now);
         match successor.filter(|(_, at)| *at <= self.now) {
             // Only an exclusive leader can release its lease, so handing over any earlier would restart the wait.
-            Some((key, _)) if self.is_voter(key) && self.split_brain.awaits_contact() => {}
+            Some((key, _)) if self.is_voter(key) && self.awaits_lease() => {}
             Some((key, _)) if self.is_voter(key) => self.hand_over(key, reason),
             Some((key, _)) => self.give_vote(key),
             None => self.move_vote_by_metric(plan),
         }
+    }
+
+    /// Whether this leader is still waiting out the lease of an earlier one, while work waits for it.
+    fn awaits_lease(&self) -> bool {
+        let lease = self.raft.as_ref().and_then(raft::Raft::lease);
+        let is_early = lease.is_some_and(|it| self.now < it.from) && self.depends_on_lease();
+        is_early || self.split_brain.awaits_contact()
     }
 
     /// A voter that froze, or lost its link, has to answer for a whole hold time before it gets the lead.
@@ -346,7 +356,8 @@ impl Replica {
             false => self.may_get_vote(*key),
         };
         let earliest = self.hand_over.earliest(plan, self.now).max(self.now);
-        let wait = self.time_limit(BEST_AWAITED, BEST_AWAITED_COMMITS);
+        let wait = self.time_limit(BEST_AWAITED, BEST_AWAITED_COMMITS)
+            + BEST_AWAITED_BROADCASTS * self.presence.broadcast_time();
         let state = &self.hand_over;
         let is_after_outage = state.is_by_outage && self.now < state.outage_until;
         let displaced = state.displaced.filter(|_| is_after_outage);

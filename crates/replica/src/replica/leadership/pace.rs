@@ -94,7 +94,8 @@ impl Replica {
             return;
         }
         self.pace.check_at = self.now + CHECK_INTERVAL;
-        let Some(raft) = &self.raft else { return };
+        let Some(raft) = &mut self.raft else { return };
+        raft.set_broadcast_time(self.presence.broadcast_time());
         let (measured, agreed) = (raft.measured(), raft.settings());
         let settings = agreed.settings;
         self.presence.set_link_time(raft.link_time());
@@ -215,7 +216,14 @@ impl Replica {
             since.is_some_and(|since| now.since(since) >= least)
         };
         let lengthens = lasts(&mut self.pace.lease_short_since, is_short, LENGTHEN_AFTER);
-        let shortens = lasts(&mut self.pace.lease_long_since, is_long, SHORTEN_AFTER);
+        // The delays of a site's start do not come back.
+        let is_starting = self.presence.rush.causes_load(now);
+        let wait = if is_starting {
+            LENGTHEN_AFTER
+        } else {
+            SHORTEN_AFTER
+        };
+        let shortens = lasts(&mut self.pace.lease_long_since, is_long, wait);
         if (lengthens || shortens) && fitted != settings {
             self.propose_lease(fitted, LeaseSource::Automatic, reason);
         }

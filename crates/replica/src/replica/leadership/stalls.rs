@@ -62,6 +62,13 @@ impl Stalls {
         }
     }
 
+    /// Under load, a round trip can only show that the broker is near.
+    pub(crate) fn on_loaded_round_trip(&mut self, took: Duration) {
+        if took < DISTANT {
+            self.on_round_trip(took);
+        }
+    }
+
     /// Whether the broker seems distant, but has not been measured often enough.
     pub(crate) fn needs_round_trip(&self) -> bool {
         self.fastest
@@ -113,10 +120,11 @@ impl Replica {
         let returned = self.pace.stalls.predecessor.filter(is_back);
         // A cluster starts with the default lease, which may be longer than its failover time asks for.
         let is_long = lease > self.short_lease() && raft.settings().recorded_source.is_some();
+        let is_loaded = self.presence.rush.causes_load(now);
 
         let stalls = &mut self.pace.stalls;
         // A follower is not told why the lease has grown, and is to keep it if it becomes the leader.
-        if std::mem::replace(&mut stalls.lease, lease) < lease && is_long && !leads {
+        if std::mem::replace(&mut stalls.lease, lease) < lease && is_long && !leads && !is_loaded {
             stalls.last_stall = Some((now, None));
         }
         if let Some(former) = returned {

@@ -176,7 +176,8 @@ impl Replica {
         self.growth.ask_at = Some(self.now + joining);
         let room = self.room();
         // Where many start together, as many ask as there is room for; if these do not join, twice as many.
-        let asks = self.before_us() < room.saturating_mul(1 << self.growth.waited.min(16));
+        let asks =
+            room > 0 && self.before_us() < room.saturating_mul(1 << self.growth.waited.min(16));
         self.growth.waited = match room {
             0 => 0,
             _ => self.growth.waited.saturating_add(1),
@@ -205,12 +206,14 @@ impl Replica {
         self.most_voters().saturating_sub(there)
     }
 
-    /// How many others are there that may want to join too, and whose names come before ours.
+    /// How many others are there that may want to join too, and come before this node by metric and name.
     fn before_us(&self) -> usize {
         let Some(raft) = &self.raft else { return 0 };
-        let me = &self.endpoint.name;
+        let me = (self.own_rank(), &self.endpoint.name);
         let nodes = self.active_nodes();
-        let before = nodes.iter().take_while(|node| node.name < *me);
+        let before = nodes
+            .iter()
+            .filter(|node| node.name != *me.1 && (self.rank_of(node), &node.name) < me);
         let may_join =
             |node: &&ActiveNode| node.role != OBSERVER && !raft.configuration().is_member(node.key);
         before.filter(may_join).count()

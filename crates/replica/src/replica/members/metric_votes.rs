@@ -16,6 +16,9 @@ use raft::{ChangeId, Configuration, MemberChange, NodeKey, Raft, Time};
 use crate::replica::leadership::advantage::Advantages;
 use crate::replica::{Event, HandOver, Replica};
 
+/// How long a node of a large site waits for each better one to join first, in broadcasts.
+const JOIN_BROADCASTS: u32 = 20;
+
 pub(crate) struct MetricVotes {
     /// The nodes without a vote that are better than the worst voter.
     pub(crate) advantages: Advantages,
@@ -75,7 +78,10 @@ impl Replica {
         if !self.is_to_join() || !self.is_led() || self.leaving.is_some() {
             return None;
         }
-        let at = lasted_at.max(votes.ask_at);
+        let ahead = votes.advantages.iter().take_while(|(key, _)| *key != me);
+        let ahead = ahead.filter(|(key, _)| !self.is_member(*key)).count() as u32;
+        let turn = JOIN_BROADCASTS * ahead * self.presence.broadcast_time();
+        let at = (lasted_at + turn).max(votes.ask_at);
         if self.now < at {
             return Some(at);
         }

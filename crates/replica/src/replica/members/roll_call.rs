@@ -135,16 +135,6 @@ impl Replica {
         &self.roll_call.agreed
     }
 
-    /// Whether a whole site is connecting, and no other node waits for this one. A new session would only add to the load.
-    pub fn expects_slow_broker(&self) -> bool {
-        self.presence.rush.causes_load(self.now) && !self.is_member(self.endpoint.key)
-    }
-
-    /// Whether the births of that site are still arriving, which cost far less if they are read in batches.
-    pub fn expects_births(&self) -> bool {
-        self.expects_slow_broker() && self.now < self.presence.rush.ends_at
-    }
-
     pub(crate) fn watching(&self) -> Watching<'_> {
         Watching {
             all: self.roll_call.watches_all,
@@ -270,7 +260,8 @@ impl Replica {
         Some(match self.role() {
             None if self.lobby.stands_by(self.now) => return None,
             None => due.max(rush.answered_at),
-            Some(Role::Learner | Role::Leader) => due.max(rush.ends_at),
+            Some(Role::Learner) => due.max(rush.ends_at),
+            Some(Role::Leader) => due.max(rush.ends_at).max(rush.greeted_at),
             Some(_) => due,
         })
     }

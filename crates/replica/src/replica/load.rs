@@ -1,0 +1,53 @@
+//! What a node leaves out or postpones while a large site starts or elects a leader (`presence/rush.rs`).
+//!
+//! Most nodes of such a site are not members. No other node waits for them, so they give way to the voters.
+
+use std::time::Duration;
+
+use protocol::topic::Topic;
+
+use crate::replica::{Phase, Replica};
+
+/// The part of the election timeout that a pause between two reads may take.
+const MAX_PAUSE_SHARE: u32 = 4;
+
+impl Replica {
+    /// Whether a whole site is connecting, and no other node waits for this one. A new session would only add to the load.
+    pub fn expects_slow_broker(&self) -> bool {
+        self.presence.rush.causes_load(self.now) && !self.is_member(self.endpoint.key)
+    }
+
+    /// How long messages may wait to be read together. Waking up for each one costs more than handling it.
+    pub fn read_pause(&self) -> Duration {
+        let longest = self.options.election_timeout / MAX_PAUSE_SHARE;
+        if !self.is_bystander() || self.requests.expiry().is_some() && self.is_led() {
+            Duration::ZERO
+        } else if self.now < self.presence.rush.ends_at {
+            longest
+        } else if self.name_probe.is_under_way() {
+            Duration::ZERO
+        } else {
+            longest.min(2 * self.presence.broadcast_time())
+        }
+    }
+
+    /// Whether this node is no member of a large site that is starting or changing its leader.
+    fn is_bystander(&self) -> bool {
+        let rush = &self.presence.rush;
+        (rush.causes_load(self.now) || self.now < rush.greeted_at)
+            && !self.is_member(self.endpoint.key)
+    }
+
+    /// Tells the endpoint which handshakes the next frame, on this topic, is worth.
+    pub(super) fn limit_handshakes(&mut self, topic: &Topic) {
+        if let Topic::Broadcast { from } = topic {
+            let is_probing = self.phase != Phase::Running;
+            self.endpoint.defers_hellos = self.lobby.ignores_hello(from, is_probing, self.now);
+        }
+        // Only for a while, since this node may have missed the entry that made it a member.
+        self.endpoint.ignores_candidates = self.is_bystander();
+        // The other members may need a handshake for an election.
+        let is_busy_leader = self.leads() && self.presence.rush.causes_load(self.now);
+        self.endpoint.peers.is_busy = self.is_bystander() || is_busy_leader;
+    }
+}
