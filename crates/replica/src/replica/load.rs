@@ -4,8 +4,10 @@
 
 use std::time::Duration;
 
+use protocol::name::Name;
 use protocol::topic::Topic;
 
+use crate::presence::Standing;
 use crate::replica::{Phase, Replica};
 
 /// The part of the election timeout that a pause between two reads may take.
@@ -28,6 +30,19 @@ impl Replica {
             Duration::ZERO
         } else {
             longest.min(2 * self.presence.broadcast_time())
+        }
+    }
+
+    /// Has a voter make its handshakes with the other voters before an election needs them. In a small site, all nodes
+    /// have greeted each other at their start.
+    pub(super) fn greet_voters(&mut self) {
+        if self.presence.broadcast_time().is_zero() || !self.is_voter(self.endpoint.key) {
+            return;
+        }
+        for name in self.voters().values().filter_map(|it| Name::new(it).ok()) {
+            if matches!(self.presence.standing(&name), Standing::Doubtful) {
+                self.presence.suspect(&name, self.now);
+            }
         }
     }
 

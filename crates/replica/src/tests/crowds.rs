@@ -128,6 +128,29 @@ fn so_do_those_of_a_failover_and_of_restarts() {
     }
 }
 
+#[test]
+fn the_founder_hands_over_to_the_best_node_at_once_and_the_second_best_follows_it() {
+    let mut site = Site::new(30, FAST, ranked);
+    site.settle("the start");
+    assert_eq!(site.fleet.leaders(), [node(29)]);
+    site.fleet.run(20);
+    site.fleet.world.kill(&node(29));
+    assert_eq!(site.fleet.first_leader(1_200), node(28));
+}
+
+#[test]
+fn nodes_without_a_vote_wait_for_a_slow_election() {
+    let mut site = Site::new(14, FAST, elect);
+    site.settle("the start");
+    site.fleet.run(20);
+    let until = site.fleet.world.now + 4 * SECOND;
+    let stalls = (1..5).map(|number| (node(number), until));
+    site.fleet.world.delays.stalled_until.extend(stalls);
+    site.fleet.world.kill(&node(0));
+    site.settle("the failover");
+    assert_eq!(site.retired, 0);
+}
+
 /// Each node gets as few messages a second as one of a thousand behind the slow broker.
 #[test]
 fn an_overloaded_broker_only_slows_a_start_down() {

@@ -114,6 +114,7 @@ impl Replica {
         if self.leads() && self.depends_on_lease() {
             self.pace.older_release = self.find_older_release();
         }
+        self.greet_voters();
         self.watch_for_shorter_failover();
         self.fit_heartbeats();
         if self.leads() && self.has_unrecorded_founding_lease(agreed) {
