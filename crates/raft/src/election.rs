@@ -24,6 +24,7 @@ use std::time::Duration;
 use crate::entry::HardState;
 use crate::follow::Following;
 use crate::id::{LeaseEpoch, NodeKey, SessionId, Term, Time};
+use crate::lease_source::LeaseSource;
 use crate::message::{Body, Message, PreVote, TimeoutNow, Vote, VoteRequest};
 use crate::raft::{Raft, State};
 use crate::sessions::Sessions;
@@ -517,7 +518,10 @@ impl Raft {
         let order = |key| (configuration.is_witness(key), key);
         let goes_first = configuration.is_voter(rival)
             && (request.last != self.log.last() || order(rival) < order(self.me));
-        let is_slow = !self.slow_commit_time().is_zero();
+        // A lease for a distant broker leaves no room in the failover time for a second election.
+        let is_distant = self.settings().lease_source() == LeaseSource::Failover
+            && configuration.settings.lease() > self.options.election_timeout;
+        let is_slow = is_distant || !self.slow_commit_time().is_zero();
         if let State::Candidate(candidacy) = &mut self.state {
             candidacy.defers |= goes_first && is_slow && self.election.failed < RANKED_ATTEMPTS;
         }

@@ -143,12 +143,23 @@ fn nodes_without_a_vote_wait_for_a_slow_election() {
     let mut site = Site::new(14, FAST, elect);
     site.settle("the start");
     site.fleet.run(20);
-    let until = site.fleet.world.now + 4 * SECOND;
-    let stalls = (1..5).map(|number| (node(number), until));
-    site.fleet.world.delays.stalled_until.extend(stalls);
-    site.fleet.world.kill(&node(0));
-    site.settle("the failover");
-    assert_eq!(site.retired, 0);
+    let Site { mut fleet, .. } = site;
+    fleet.world.throttle = None;
+    let until = fleet.world.now + 4 * SECOND;
+    for voter in fleet.world.node(&node(0)).replica.status().voters {
+        fleet
+            .world
+            .delays
+            .round_trips
+            .insert(voter.clone(), SECOND / 1_000);
+        if voter != node(0) {
+            fleet.world.delays.stalled_until.insert(voter, until);
+        }
+    }
+    fleet.world.kill(&node(0));
+    assert_eq!(fleet.run(4), 0, "no node gives the cluster up");
+    assert!(fleet.leaders().is_empty());
+    fleet.first_leader(10_000);
 }
 
 /// Each node gets as few messages a second as one of a thousand behind the slow broker.
