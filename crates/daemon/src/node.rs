@@ -118,6 +118,12 @@ async fn end(node: &RaftNode, hand_over: Duration) -> Result<(), Failure> {
         () = wait_or_longer(node, hand_over) => {}
         }
         wait_or_longer(node, FAREWELL).await;
+        // The broker's machine waits for its peer's shutdown first, and only then passes its vote on.
+        let is_system_stopping =
+            || tokio::task::spawn_blocking(raft_over_mqtt::__private::is_system_stopping);
+        if node.status().pair.is_some() && is_system_stopping().await.unwrap_or(false) {
+            wait_or_longer(node, hand_over).await;
+        }
     };
     tokio::select! {
         ended = node.shutdown() => Ok(ended?),

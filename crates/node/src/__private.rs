@@ -14,6 +14,7 @@ pub use crate::log::stderr::WarningLimit;
 pub use crate::runtime::abandoned::remove_abandoned;
 pub use crate::runtime::default_dir::dir_named;
 pub use crate::runtime::fence::fence_process_group;
+pub use crate::runtime::system_state::is_stopping as is_system_stopping;
 #[cfg(all(unix, feature = "sync-dir"))]
 pub use crate::service::files::{Pause, PlannedChoice, Program, mark_added, size_warning};
 pub use crate::service::resources::ServiceResources;

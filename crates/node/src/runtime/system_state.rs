@@ -29,8 +29,8 @@ fn of_boot(detail: &str) -> Option<u64> {
     digest.first_chunk().copied().map(u64::from_be_bytes)
 }
 
-/// Asks systemd, or else a System V init. Blocks for at most [`ANSWER_TIME`]; no answer counts as no.
-pub(crate) fn is_stopping() -> bool {
+/// Asks systemd, or else a System V init. Blocks for at most `ANSWER_TIME`; no answer counts as no.
+pub fn is_stopping() -> bool {
     if cfg!(windows) {
         return false;
     }
