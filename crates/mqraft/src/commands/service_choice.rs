@@ -100,6 +100,10 @@ impl ChoiceArgs {
                 for_shell(service),
                 for_shell(loser)
             ));
+            lines.push(
+                "After that, restore them from there like a backup: see docs/address-and-files.md"
+                    .to_owned(),
+            );
         }
         let text = Vec::from_iter(lines.iter().map(|it| printable(it))).join("\n");
         if report.is_some_and(|it| it.outcome != Outcome::Done) {
