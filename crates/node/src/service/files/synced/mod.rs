@@ -232,10 +232,6 @@ impl SyncedDir {
             )?;
             choice.record.take_if(|it| it.machine != machine);
             self.code = code.record.unwrap_or_default();
-            // Files that an operator has chosen come with their own packages.
-            if choice.record.as_ref().is_some_and(|it| it.keeps_own) {
-                self.code.machine.clone_from(&machine);
-            }
             let mut excludes = read.record.clone().unwrap_or_default();
             excludes.register(&machine, &own, copy.as_ref().map(|it| &it.head));
             if read.record.as_ref() != Some(&excludes)

@@ -171,15 +171,10 @@ impl SyncedDir {
         before: Option<Survey>,
     ) -> Result<Survey> {
         let code = self.code.clone();
-        let is_chosen = records
-            .choice
-            .record
-            .as_ref()
-            .is_some_and(|it| it.keeps_own);
         let (obstacle, missing_code, survey) = self
             .on_disk(move |shadow| {
                 let survey = Survey::of(shadow, records, before)?;
-                let missing_code = code.missing(|it| is_chosen || shadow.path.join(it).exists());
+                let missing_code = code.missing(|it| shadow.path.join(it).exists());
                 Ok((survey.check(shadow).err(), missing_code, survey))
             })
             .await?;
