@@ -106,9 +106,9 @@ pub struct Endpoint {
     pub observes: bool,
     /// It ignores all other broadcasts in the lobby too: there are too many nodes to answer.
     pub deaf_to_lobby: bool,
-    /// It ignores the hellos of empty nodes to all for now, because many nodes may be starting.
+    /// Whether to ignore broadcast hellos of empty nodes, because many nodes may be starting.
     pub defers_hellos: bool,
-    /// It starts no handshake for a request for votes, because it is one of many nodes that have none.
+    /// Whether to ignore vote requests from peers that are not admitted, which saves a handshake.
     pub ignores_candidates: bool,
     /// The process has had sessions with several brokers, so that each frame comes more than once.
     pub has_several: bool,

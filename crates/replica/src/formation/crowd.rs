@@ -27,7 +27,7 @@ use crate::presence::rush::{CROWD, is_rush};
 /// The wait of the smallest name. With each further turn, twice as many nodes would broadcast.
 const TURN: Duration = HELLO_INTERVAL.saturating_mul(2);
 
-/// What each node of the crowd adds to a turn, since the node that broadcasts has to answer them all.
+/// The time that each starting node adds to a turn, since the node that broadcasts has to answer them all.
 const HANDSHAKE_TIME: Duration = Duration::from_millis(10);
 
 /// How often the pause between two hellos to a formed cluster doubles.
@@ -49,7 +49,7 @@ pub(super) struct Crowd {
     contact: Option<Name>,
     /// Until then, the contact is a node of a formed cluster.
     joins_until: Time,
-    /// How often such a node was asked in vain.
+    /// The number of unanswered hellos to a formed cluster.
     unanswered: u32,
 }
 
@@ -58,7 +58,7 @@ impl Crowd {
         self.starting.len() >= CROWD
     }
 
-    /// How long a node waits before it broadcasts, if so many have smaller names.
+    /// How long a node waits before it broadcasts, if `ahead` nodes have smaller names.
     fn turn(&self, ahead: usize) -> Duration {
         let later = TURN + HANDSHAKE_TIME * self.starting.len() as u32;
         TURN + later * (ahead + 1).ilog2()
@@ -149,7 +149,7 @@ impl Lobby {
         }
     }
 
-    /// Whether so many nodes would found first that this one need not prepare to lead.
+    /// Whether at least [`CROWD`] nodes would found first, so that this one need not prepare to lead.
     pub(crate) fn stands_by(&self, now: Time) -> bool {
         self.crowd.ahead >= CROWD && self.is_silent(now)
     }

@@ -27,7 +27,7 @@ const SETTLING_EACH: Duration = Duration::from_millis(50);
 /// The time that a message to all may take for each node of a crowd.
 const DELIVERY_TIME: Duration = Duration::from_micros(500);
 
-/// Whether the births of so many nodes in this time are a rush.
+/// Whether `nodes` births within `elapsed` count as a rush.
 pub(crate) fn is_rush(nodes: usize, elapsed: Duration) -> bool {
     nodes >= CROWD && elapsed < BIRTH_GAP * nodes as u32
 }

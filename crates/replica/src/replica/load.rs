@@ -1,4 +1,4 @@
-//! What a node leaves out or postpones while a large site starts or elects a leader (`presence/rush.rs`).
+//! Reduces a node's load while a large site starts or elects a leader (`presence/rush.rs`).
 //!
 //! Most nodes of such a site are not members. No other node waits for them, so they give way to the voters.
 

@@ -62,7 +62,7 @@ struct Birth {
     has_answered: bool,
     /// Its status has changed in this session. A node that gets a vote after its arrival is never asked for an answer.
     is_renewed: bool,
-    /// It is a voter that has answered, or whose renewed status still counts as online.
+    /// Whether this voter has answered, or has a renewed status that still counts as online.
     is_alive: bool,
     /// The voter was asked for its keys since the majority was lost.
     is_asked: bool,

@@ -35,7 +35,7 @@ const AFTER_OUTAGE: Duration = Duration::from_secs(10);
 const BEST_AWAITED: Duration = Duration::from_secs(1);
 const BEST_AWAITED_COMMITS: u32 = 6;
 
-/// What a large site adds to that, since each new leader costs a handshake with every node.
+/// The extra wait in a large site, in broadcasts. Each new leader costs a handshake with every node.
 const BEST_AWAITED_BROADCASTS: u32 = 50;
 
 /// How many of the best nodes that are no members are compared. It bounds how many ask to join at once.
