@@ -1,11 +1,11 @@
-//! The one clock of a node: monotonic, counting the time that the machine sleeps, and on Linux never
-//! slewed by NTP.
+//! The one clock of a node. On Linux, macOS and Windows it is monotonic, counts the time that the machine sleeps, and is
+//! never slewed by NTP.
 
 use std::pin::Pin;
 use std::time::Duration;
 
 use raft::Time;
-#[cfg(unix)]
+#[cfg(all(unix, not(target_vendor = "apple")))]
 use rustix::time::{ClockId, clock_gettime};
 use tokio::time::{Instant, Sleep};
 
@@ -21,11 +21,24 @@ pub fn now() -> Time {
     })
 }
 
+/// Reads the clock on which leases are measured: microseconds since boot, including time asleep.
+///
+/// `CLOCK_MONOTONIC_RAW` is `mach_continuous_time` here (Apple's Libc, `gen/clock_gettime.c`). `Instant` stops during
+/// sleep, and `CLOCK_MONOTONIC` is the wall time minus the boot time, so NTP slews it.
+#[cfg(target_vendor = "apple")]
+pub fn now() -> Time {
+    let clock = nix::time::ClockId::from_raw(nix::libc::CLOCK_MONOTONIC_RAW);
+    let since_boot = clock.now().expect("macOS has this clock since 10.12");
+    Time(0) + Duration::from(since_boot)
+}
+
 /// Reads the clock on which leases are measured.
 ///
-/// On macOS it counts time asleep, unlike `Instant`. It may be slewed, and on other systems it may stop during suspend.
-/// `docs/cli.md` states the resulting limits.
-#[cfg(all(unix, not(any(target_os = "linux", target_os = "android"))))]
+/// On this system it may be slewed, and may stop during suspend. `docs/cli.md` states the resulting limits.
+#[cfg(all(
+    unix,
+    not(any(target_os = "linux", target_os = "android", target_vendor = "apple"))
+))]
 pub fn now() -> Time {
     Time(nanos(ClockId::Monotonic).max(0).unsigned_abs() / 1_000)
 }
@@ -42,7 +55,7 @@ pub fn now() -> Time {
     FIRST_READING + STARTED.elapsed()
 }
 
-#[cfg(unix)]
+#[cfg(all(unix, not(target_vendor = "apple")))]
 fn nanos(clock: ClockId) -> i64 {
     let time = clock_gettime(clock);
     time.tv_sec
