@@ -1,12 +1,14 @@
 #!/usr/bin/env bash
 # usage: scripts/release.sh [--no-build] [TARGET…]
 #
-# Builds the release folder, target/release-folder: for each target the program, a wheel and (with glibc) a Debian package;
-# the npm package with the libraries of all targets; the nodes for Node-RED; and SHA256SUMS. The default targets are
-# x86-64, aarch64 and ARMv7 (armhf) Linux with glibc, and x86-64 with musl; packages/release/common.sh lists the others.
+# Builds the release folder, target/release-folder: for each target a wheel, the program (except on Windows) and a Debian
+# package (with glibc); the npm package with the libraries of all targets; the nodes for Node-RED; and SHA256SUMS. The
+# default targets are x86-64, aarch64 and ARMv7 (armhf) Linux with glibc, and x86-64 with musl;
+# packages/release/common.sh lists the others.
 #
 # Runs on Linux. Needs Rust, Python with venv, Node.js with npm, and for each target `rustup target add` or micromamba.
-# With --no-build, packages/release/compile.sh has run for each target, here or on another machine.
+# With --no-build, packages/release/compile.sh has run for each target, here or on another machine. Windows and macOS
+# need that, since each is compiled on its own system.
 #
 # The packages name MQRAFT_REPOSITORY as their home and link to it, if it is set. DEBFULLNAME and DEBEMAIL name the
 # maintainer of the Debian packages.
@@ -30,7 +32,11 @@ done
 host=$(rustc --print host-tuple)
 for target; do
   select_target "$target"
-  $build || [ -f "$compiled/mqraft" ] || fail "$compiled/mqraft is missing. Run without --no-build."
+  files=("$node_library" "$python_library")
+  if $has_program; then files+=("$compiled/mqraft"); fi
+  for file in "${files[@]}"; do
+    $build || [ -f "$file" ] || fail "$file is missing. Build it with packages/release/compile.sh $target."
+  done
   [[ $target != *-linux-gnu* || " $* " == *" $host "* ]] ||
     fail "add the target $host: its program writes the manual pages of the Debian packages."
 done
@@ -67,7 +73,7 @@ pack_wheel() {
   mkdir -p "$wheel/raft_over_mqtt"
   cp packages/python/python/raft_over_mqtt/{*.py,*.pyi,py.typed} "$wheel/raft_over_mqtt"
   cp -r docs "$wheel/raft_over_mqtt"
-  cp "$compiled/libraft_over_mqtt_python.$extension" "$wheel/raft_over_mqtt/_native.abi3.so"
+  cp "$python_library" "$wheel/raft_over_mqtt/$python_module"
   maturin pep517 write-dist-info --manifest-path packages/python/Cargo.toml --metadata-directory "$wheel"
   metadata=$(echo "$wheel"/*.dist-info)
   install -D --mode=644 --target-directory "$metadata/licenses" LICENSE-* "$notices"/*
@@ -89,10 +95,10 @@ for target; do
   echo "== $target"
   select_target "$target"
   if $build; then packages/release/compile.sh "$target"; fi
-  pack_program
+  if $has_program; then pack_program; fi
   if [[ $target == *-linux-gnu* ]]; then pack_deb >/dev/null; fi
   pack_wheel >/dev/null
-  libraries+=("$node_platform=$compiled/libraft_over_mqtt_node.$extension")
+  libraries+=("$node_platform=$node_library")
 done
 node packages/node/pack.js "$folder" "${libraries[@]}" >/dev/null
 node packages/node-red/pack.js "$folder" >/dev/null

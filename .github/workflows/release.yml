@@ -1,7 +1,8 @@
 # Builds the release folder from all platforms that compile. For a tag, it becomes a draft release; no registry gets
 # anything. Only x86-64 Linux is required, since its program writes the manual pages of the Debian packages.
 #
-# NOT RUN: this workflow is checked with actionlint only. docs/install.md says for which targets its scripts have run.
+# NOT RUN: this workflow is checked with actionlint only. docs/internals/releasing.md says for which targets its scripts
+# have run.
 name: release
 
 on:
@@ -14,6 +15,10 @@ permissions:
 
 env:
   RUSTUP_TOOLCHAIN: 1.95.0
+
+defaults:
+  run:
+    shell: bash
 
 jobs:
   compile:
@@ -28,15 +33,24 @@ jobs:
           - aarch64-unknown-linux-musl
           - x86_64-apple-darwin
           - aarch64-apple-darwin
-    runs-on: ${{ endsWith(matrix.target, 'darwin') && 'macos-latest' || 'ubuntu-latest' }}
+          - x86_64-pc-windows-msvc
+    runs-on: >-
+      ${{ endsWith(matrix.target, 'darwin') && 'macos-latest'
+      || endsWith(matrix.target, 'msvc') && 'windows-latest'
+      || 'ubuntu-latest' }}
     env:
       TARGET: ${{ matrix.target }}
     steps:
+      # On Windows, Git would give the scripts CRLF line ends.
+      - run: git config --global core.autocrlf false
       - uses: actions/checkout@v5
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --target "$TARGET"
       - run: packages/release/compile.sh "$TARGET"
       # An artifact would lose the files' modes.
-      - run: tar -cf "$TARGET.tar" "target/$TARGET/dist/mqraft" "target/$TARGET"/dist/libraft_over_mqtt_*
+      - name: Archive
+        run: |
+          shopt -s extglob
+          tar -cf "$TARGET.tar" "target/$TARGET"/dist/@(mqraft|*.so|*.dylib|*.dll)
       - uses: actions/upload-artifact@v7
         with:
           name: compiled-${{ matrix.target }}
@@ -81,3 +95,25 @@ jobs:
           gh release create "$GITHUB_REF_NAME" --draft --notes-file notes.txt target/release-folder/*
         env:
           GH_TOKEN: ${{ github.token }}
+
+  # Installs both packages from the release folder, with the oldest Node.js and Python that they support.
+  load-on-windows:
+    needs: pack
+    # Also if another target has failed.
+    if: ${{ !cancelled() && needs.pack.result == 'success' }}
+    runs-on: windows-latest
+    timeout-minutes: 10
+    steps:
+      - uses: actions/download-artifact@v8
+        with:
+          name: release-folder
+      - uses: actions/setup-node@v6
+        with:
+          node-version: "20.3"
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.10"
+      - run: npm install ./node-raft-over-mqtt-*.tgz
+      - run: node -p "require('node-raft-over-mqtt').generateKey().length"
+      - run: python -m pip install --no-index --find-links . raft-over-mqtt
+      - run: python -c "import raft_over_mqtt; print(len(raft_over_mqtt.generate_key()))"

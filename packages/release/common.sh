@@ -17,18 +17,25 @@ armv7-unknown-linux-gnueabihf  linux-arm         manylinux_${glibc/./_}_armv7l
 x86_64-unknown-linux-musl      linux-x64-musl    musllinux_1_2_x86_64
 aarch64-unknown-linux-musl     linux-arm64-musl  musllinux_1_2_aarch64
 x86_64-apple-darwin            darwin-x64        macosx_${MACOSX_DEPLOYMENT_TARGET/./_}_x86_64
-aarch64-apple-darwin           darwin-arm64      macosx_${MACOSX_DEPLOYMENT_TARGET/./_}_arm64"
+aarch64-apple-darwin           darwin-arm64      macosx_${MACOSX_DEPLOYMENT_TARGET/./_}_arm64
+x86_64-pc-windows-msvc         win32-x64         win_amd64"
 
 fail() {
   echo "error: $*" >&2
   exit 1
 }
 
-# select_target TARGET: sets node_platform, wheel_platform, the folder `compiled`, and the libraries' `extension`.
+# select_target TARGET: sets node_platform, wheel_platform, the folder `compiled`, the files node_library and
+# python_library in it, the latter's name in a wheel (python_module), and has_program.
 select_target() {
-  local name
-  compiled=$target_dir/$1/dist extension=so
-  [[ $1 != *-darwin ]] || extension=dylib
+  local name prefix=lib extension=so
+  compiled=$target_dir/$1/dist python_module=_native.abi3.so has_program=true
+  case $1 in
+    *-darwin) extension=dylib ;;
+    *-windows-*) prefix='' extension=dll python_module=_native.pyd has_program=false ;;
+  esac
+  node_library=$compiled/${prefix}raft_over_mqtt_node.$extension
+  python_library=$compiled/${prefix}raft_over_mqtt_python.$extension
   while read -r name node_platform wheel_platform; do
     [ "$name" != "$1" ] || return 0
   done <<<"$platforms"

@@ -2,7 +2,8 @@
 # usage: packages/release/compile.sh TARGET
 #
 # Compiles the program and the libraries for Node.js and Python into target/TARGET/dist. For Linux, Zig is the C compiler
-# and linker: it knows every processor and every version of the C library. macOS is built on macOS.
+# and linker: it knows every processor and every version of the C library. macOS is built on macOS. Windows gets only
+# the libraries, and is built on Windows, in Git Bash with Visual Studio's build tools.
 set -euo pipefail
 # shellcheck source=packages/release/common.sh
 source "$(dirname "$0")/common.sh"
@@ -10,7 +11,15 @@ target=${1:-}
 select_target "$target"
 
 # One command, so that what the three share is compiled once.
-arguments=(--locked --profile dist -p mqraft -p node-package -p python-package)
+arguments=(--locked --profile dist -p node-package -p python-package)
+if $has_program; then arguments+=(-p mqraft); fi
+
+cargo_home=${CARGO_HOME:-$HOME/.cargo}
+if [[ $target == *-windows-* ]]; then
+  command -v cygpath >/dev/null || fail "compile $target on Windows, in Git Bash."
+  # The compiler does not know Git Bash's paths, such as /c/Users.
+  cargo_home=$(cygpath --windows "$cargo_home") tools=$(cygpath --windows "$tools")
+fi
 
 # conda-forge has the standard library's source for more versions and targets than it has builds.
 use_standard_library_source() {
@@ -28,11 +37,17 @@ use_standard_library_source() {
 [ -d "$(rustc --print target-libdir --target "$target")" ] || use_standard_library_source
 
 # Messages of panics name source files: not by the folders of whoever built the release.
-RUSTFLAGS="${RUSTFLAGS:-} --remap-path-prefix=${CARGO_HOME:-$HOME/.cargo}=cargo --remap-path-prefix=$tools=tools"
+RUSTFLAGS="${RUSTFLAGS:-} --remap-path-prefix=$cargo_home=cargo --remap-path-prefix=$tools=tools"
 export RUSTFLAGS
 
 case $target in
   *-darwin) exec cargo build "${arguments[@]}" --target "$target" ;;
+  *-windows-*)
+    # Neither Windows nor Node.js comes with vcruntime140.dll, so the C runtime is linked statically.
+    RUSTFLAGS+=" -C target-feature=+crt-static"
+    # PyO3 imports from python3.dll by name, so it needs neither an interpreter nor python3.lib.
+    PYO3_NO_PYTHON=1 exec cargo build "${arguments[@]}" --target "$target"
+    ;;
   # Linked statically, which is the default for musl, there would be no shared libraries.
   *-musl) RUSTFLAGS+=" -C target-feature=-crt-static" ;;
   *) target+=.$glibc ;;

@@ -26,7 +26,7 @@ Crate = dict[str, Any]
 ROOT = Path(__file__).resolve().parents[2]
 TEXTS = ROOT / "packages/release/licenses"
 
-# compile.sh builds these together, so each gets the features of the others.
+# compile.sh builds these together, so each gets the features of the others. On Windows it leaves out the program.
 SHIPPED = ["mqraft", "node-package", "python-package"]
 
 # The texts for crates that are published without one, by name and declared licence.

@@ -79,6 +79,7 @@ done
 echo "ok: all compiled files come with licence notices, and the Debian packages with a changelog"
 
 node --test packages/release/publish.test.js
+packages/release/windows.sh
 packages/release/musl.sh "$release"
 
 for architecture in arm64 armhf; do
