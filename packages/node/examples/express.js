@@ -13,7 +13,7 @@ async function main() {
     broker: BROKER,
     cluster: 'reminders',
     id: ID,
-    auto: true, // where two parts of the network must never found two clusters: the `voters` by name
+    auto: true, // on a clustered or bridged broker, list the `voters` instead
     dataDir: DATA,
     ...(CLUSTER_KEY ? { clusterKey: CLUSTER_KEY } : { insecure: true }),
   });

@@ -153,7 +153,7 @@ function endWhenDone() {
   if (isEnding || living.size === 0) return;
   isEnding = true;
   keepAlive();
-  // A module that awaits `whileLeader` would end with the exit code 13. Other listeners get their turn first.
+  // A module that awaits `tryLead` would end with the exit code 13. Other listeners get their turn first.
   process.once('beforeExit', () => {
     process.once('beforeExit', () => process.exit());
     setImmediate(() => {});

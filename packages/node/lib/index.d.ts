@@ -7,7 +7,7 @@ export type Data = string | Uint8Array;
 /** One key, all that begin alike, or all from one on up to another that is no longer meant. */
 export type Range = Data | { key: Data } | { prefix: Data } | { from: Data; to?: Data };
 
-/** The name of a PEM file, or its content as MQTT.js takes it. */
+/** The name of a PEM file, which is read again at each connect, or its content as MQTT.js takes it. */
 export type Pem = string | Uint8Array | (string | Uint8Array)[];
 
 /** How one is let in by the broker. All times are in milliseconds. */
@@ -58,16 +58,25 @@ export interface ClusterOptions extends BrokerOptions {
   requestTimeout?: number;
   /** How long a service may be down after its machine vanishes; the other times follow from it unless they are set. */
   failover?: number;
-  /** How long the event loop may hang before the lead and elections pass on; 8,000 by default, `false`: for ever. */
+  /**
+   * How long the event loop may hang: 8,000 by default, or `false` for no limit. The process then gives up the lead and
+   * each election in which another candidate waits. It keeps its locks, and stands again when it wakes.
+   *
+   * After a hang, an overdue callback can run before the `abort` event, so check `signal.aborted` or `isHeld` before
+   * each step.
+   */
   stallTimeout?: number | boolean;
-  /** Whether warnings go to stderr while there is no `log` listener; `true` by default. */
+  /** Whether warnings, such as a refused password, go to stderr while there is no `log` listener; `true` by default. */
   stderrWarnings?: boolean;
 }
 
 export interface NodeOptions extends ClusterOptions {
   /** The node's name, which no other has. */
   id: string;
-  /** In place of `voters`: joins the cluster that is there, or founds it. Two that do not hear each other found two. */
+  /**
+   * In place of `voters`: a node that has no data joins the cluster that it hears, or else creates one. Two can
+   * therefore lead while a broker's servers cannot reach each other, so use `voters` on a clustered or bridged broker.
+   */
   auto?: boolean;
   /** As `auto`, but waits for a cluster instead of founding one: for every machine but the first. */
   join?: boolean;
@@ -127,9 +136,20 @@ export interface NodeOptions extends ClusterOptions {
 /** The options of {@link RaftNode.elect}. Each one overrides a default of that mode. */
 export type ElectOptions = Partial<Omit<NodeOptions, 'broker' | 'id' | 'voters' | 'expectVoters' | 'auto'>>;
 
-/** What went wrong. */
+/** The error of a failed call. If the native library is missing, the error is a plain `Error` with the code `NATIVE`. */
 export class RaftError extends Error {
-  /** What one can do about it; README.md has the list. */
+  /**
+   * | code | meaning |
+   * |---|---|
+   * | `TIMED_OUT`, `NOT_YET`, `BUSY`, `FULL`, `TOO_LARGE`, `REFUSED` | Nothing was changed. |
+   * | `UNKNOWN` | The write may have been applied. Read before you write again. |
+   * | `NOT_FORMED` | The first start still waits for the voters in `missing`. |
+   * | `COMPACTED` | A watch fell too far behind, or its revisions are void, as after a take-over. Read the keys again, and watch from there. |
+   * | `LEASE_ENDED`, `CLOSED`, `STOPPED` | The leadership, the lock or the node has ended. |
+   * | `OPTION` | An argument is invalid, or an option is unknown. |
+   * | `FILE`, `BROKER`, `DATA_DIR` | A file, the broker or the data directory cannot be used. |
+   * | `UNEXPECTED` | There is a bug, or the nodes' versions are incompatible. |
+   */
   readonly code:
     | 'OPTION'
     | 'FILE'
@@ -369,18 +389,28 @@ export interface ElectionOptions extends Omit<LockOptions, 'permits'> {
   ttl?: number;
   /** Of the fit standbys the one with the highest wins; 100 by default. */
   priority?: number;
-  /** The service moves to a higher priority once that has been fit for so many milliseconds. By default it stays. */
+  /**
+   * The service moves to a higher priority once that has been fit for so many milliseconds. By default it stays.
+   * A candidate that keeps crashing waits longer.
+   */
   failback?: number;
   /** The service stays listed, as down, when its last candidate has gone, until `mqraft service remove`. */
   permanent?: boolean;
 }
 
-/** A candidate of a service. It stands once at a time. */
+/**
+ * A candidate of a service, which can declare itself unfit or step down. It stands once at a time.
+ *
+ * @example
+ * const candidate = await node.candidate('collector', 'gw-1', { priority: 150 });
+ * adapter.on('lost', () => candidate.setUnfit('the adapter is gone')).on('found', () => candidate.setFit());
+ * await candidate.whileElected(work);
+ */
 export interface Candidate {
-  /** Waits until it has won. If it has to give way, release the claim within 10 s; after that it is released for you. */
-  campaign(options?: Cancel): Promise<Claim>;
   /** As {@link State.whileElected}. If it has to give way, the next one starts only after `work` has ended. */
   whileElected<T>(work: (signal: AbortSignal, token: number) => T | Promise<T>, options?: Cancel): Promise<T>;
+  /** Waits until it has won. If it has to give way, release the claim within 10 s; after that it is released for you. */
+  campaign(options?: Cancel): Promise<Claim>;
   /** Gives way, and wins no more until {@link setFit}. Operators see the reason. */
   setUnfit(why: string | Error): Promise<void>;
   setFit(): Promise<void>;
@@ -397,8 +427,10 @@ export interface Member {
   caughtUp: boolean;
 }
 
-/** The replicated state, the same from a node and from a client. */
+/** The calls that nodes and clients share. */
 declare class State<Events extends Record<keyof Events, unknown[]>> extends EventEmitter<Events> {
+  // Keys
+
   /** Sets a key. It is on the disks of a majority when this returns. */
   put(key: Data, value: Data, options?: RequestOptions & { lease?: number }): Promise<Written>;
   delete(key: Data, options?: RequestOptions): Promise<Written>;
@@ -418,29 +450,49 @@ declare class State<Events extends Record<keyof Events, unknown[]>> extends Even
   /** Does all of it at one revision, or nothing. */
   txn(transaction: Transaction, options?: RequestOptions): Promise<Transacted>;
   watch(range: Range, options?: WatchOptions): Watch;
+
+  // Leases
+
   /** Begins a lease, with which keys go when it ends. */
   grant(ttl: number, options?: RequestOptions): Promise<{ lease: number; ttl: number }>;
   keepAlive(lease: number, options?: RequestOptions): Promise<{ lease: number; ttl: number }>;
   revoke(lease: number, options?: RequestOptions): Promise<Written>;
-  /** Waits for a lock: first come, first served. After an outage that ended its place in the queue it queues again. */
+
+  // Locks and named elections
+
+  /**
+   * Waits for a lock: first come, first served. After an outage that ended its place in the queue it queues again.
+   * A call that begins during an outage fails with `TIMED_OUT`.
+   */
   lock(name: string, options?: LockOptions): Promise<Claim>;
-  /** Takes it if it is free. */
+  /** Takes a lock if it is free. */
   tryLock(name: string, options?: LockOptions): Promise<Claim | null>;
-  /** Stands in a named election until it is won, as in {@link lock}; `value` is what others see of the winner. */
-  campaign(name: string, value: Data, options?: ElectionOptions): Promise<Claim>;
-  /** Makes a candidate of the service `name`, which can declare itself unfit or step down. It does not stand yet. */
-  candidate(name: string, machine: string, options?: ElectionOptions): Promise<Candidate>;
-  elected(name: string, options?: RequestOptions): Promise<{ value: Buffer; token: number } | null>;
-  /** As {@link RaftNode.whileLeader}, for the winner of a named election. While no leader answers it goes on trying. */
+  /**
+   * Runs `work` whenever this process wins the election `name`, and resolves when the work returns by itself. Others
+   * see the winner as `value`. The winner need not be the leader, so a client can stand, and each job can have its own
+   * election. For a node's only job, use {@link RaftNode.tryLead}.
+   *
+   * The signal is aborted when the election is lost. If `work` throws before that, this rejects and the next candidate
+   * wins. It waits through an outage, and rejects with `CLOSED` once the node or client has ended.
+   */
   whileElected<T>(
     name: string,
     value: Data,
     work: (signal: AbortSignal, token: number) => T | Promise<T>,
     options?: ElectionOptions,
   ): Promise<T>;
-  members(options?: Cancel): Promise<{ leader: string; members: Member[] }>;
-  /** Any JSON request of docs/mqtt-api.md but `watch`, as in `{ op: 'leases' }`. An answer with `error` rejects. */
-  request(request: { op: string; [field: string]: unknown }, options?: Cancel): Promise<Record<string, unknown>>;
+  /**
+   * Waits as {@link lock} does, until this process wins the election `name`. Prefer {@link whileElected}, unless your
+   * work is not one function. Release the claim when its signal is aborted: the successor waits up to 10 s for that.
+   */
+  campaign(name: string, value: Data, options?: ElectionOptions): Promise<Claim>;
+  /** Makes a candidate of the service `name`, which can declare itself unfit or step down. It does not stand yet. */
+  candidate(name: string, machine: string, options?: ElectionOptions): Promise<Candidate>;
+  /** Returns the winner of a named election. */
+  elected(name: string, options?: RequestOptions): Promise<{ value: Buffer; token: number } | null>;
+
+  // Messages
+
   /** Publishes an MQTT message, and with QoS 1 waits for the broker's acknowledgement, also through an outage. */
   publish(topic: string, payload: Data, options?: PublishOptions): Promise<void>;
   /** Publishes on the response topic of `request`, with its correlation data. */
@@ -449,6 +501,12 @@ declare class State<Events extends Record<keyof Events, unknown[]>> extends Even
   setWill(topic: string, payload: Data, options?: WillOptions): Promise<void>;
   /** Subscribes to a topic filter. It misses what is published while the connection is down. */
   subscribe(filter: string, options?: Pick<PublishOptions, 'qos' | 'signal'>): Promise<Subscription>;
+
+  // The cluster
+
+  members(options?: Cancel): Promise<{ leader: string; members: Member[] }>;
+  /** Any JSON request of docs/mqtt-api.md but `watch`, as in `{ op: 'leases' }`. An answer with `error` rejects. */
+  request(request: { op: string; [field: string]: unknown }, options?: Cancel): Promise<Record<string, unknown>>;
   /** Hands the lead to a voter, or to the best one; returns the new leader. */
   transfer(to?: string, options?: Cancel): Promise<string>;
 }
@@ -496,49 +554,103 @@ export interface NodeEvents {
   stalled: [stalled: boolean];
 }
 
-/** A node of a cluster: it votes, holds the state and may lead. */
+/**
+ * A node of a cluster: it votes, holds the state and may lead. Start one with {@link RaftNode.elect}.
+ *
+ * | to | call |
+ * |---|---|
+ * | run work on one node at a time | {@link tryLead} |
+ * | handle MQTT messages on one node, and lose none in a failover | {@link consume} |
+ * | run several jobs that may be on different machines, or a job in a client | {@link whileElected} |
+ * | take turns at a resource | {@link lock} |
+ * | ask whether this node leads right now | {@link isLeader} |
+ *
+ * Ctrl-C, `SIGTERM`, `SIGHUP` and `process.exit()` first hand over the lead, locks and elections. A signal gives a
+ * consumer's running handler up to 10 s to finish, which a second Ctrl-C cuts short. If the event loop hangs, a signal
+ * ends the process after a second, and its leases expire.
+ *
+ * If you listen for a signal yourself, nodes and clients work until you exit. After Ctrl-C or `SIGTERM`, they no longer
+ * keep the process alive.
+ *
+ * @example
+ * const node = await RaftNode.elect('mqtt://localhost', 'gw-1');
+ * await node.tryLead((signal, token) => pollMeters(signal, token));
+ */
 export class RaftNode extends State<NodeEvents> {
-  static readonly TOPICS: { ELECTION: string; HEARTBEAT: string; VOTE: string };
-  static readonly STATES: { FOLLOWER: string; CANDIDATE: string; LEADER: string };
-  constructor(options: NodeOptions);
-  static start(options: NodeOptions): Promise<RaftNode>;
+  // Starting and stopping
+
   /**
    * Starts a node for leader election and presence. The lowest `metric` leads, down to the last node left. It needs no
-   * voters and no `dataDir`, and a cluster key only for a broker on another machine. The broker must be one process.
+   * voters, a `dataDir` only if you store keys, and a cluster key only for a broker on another machine. On a clustered
+   * or bridged broker, set `replicas`.
    */
   static elect(broker: string | string[], name: string, options?: ElectOptions): Promise<RaftNode>;
-  /** The node of a program that was written for node-raft-over-mqtt 1.2.1; one for each process. */
-  static initialize(client: MQTTClient, id: string): ClassicNode;
+  /** Starts a node whose cluster forms as the options say: with `auto`, `join`, `voters` or `expectVoters`. */
+  static start(options: NodeOptions): Promise<RaftNode>;
+  /** Makes a node that does not run until you call `start()`. */
+  constructor(options: NodeOptions);
   start(): Promise<this>;
-  /** Gives up its locks and elections, hands the lead over if it has it, and stops. */
+  /**
+   * Gives up its locks and elections, hands the lead over if it has it, and stops. It first sends what was published,
+   * unless the broker is away.
+   *
+   * It waits up to 10 s for a consumer's running handler and for the work of {@link tryLead}, and up to 2 s for that of
+   * {@link whileElected}. A signal does not wait for the work of `tryLead`, so call this from your own listener if that
+   * work has to clean up.
+   */
   stop(): Promise<void>;
   [Symbol.asyncDispose](): Promise<void>;
-  /** Whether this node is the only leader, for certain, at this moment. */
-  isLeader(): boolean;
-  status(): (Status & { isLeader: boolean; token: number | null }) | null;
-  /** The nodes that are there. */
-  nodes(): ActiveNode[];
-  waitForLeader(options?: RequestOptions): Promise<string>;
-  setMetric(metric: number): Promise<void>;
-  /** Waits until it leads. A transfer aborts the claim's signal, and then waits up to 10 s for its `release()`. */
-  leadership(options?: Cancel): Promise<Leadership>;
+  /** Lets the process end although this node runs. By default, a node keeps its process alive. */
+  unref(): this;
+  ref(): this;
+
+  // Working as the leader
+
   /**
    * Runs `work` whenever this node leads, and resolves when the work returns by itself or the node is stopped. Its
    * signal is aborted when the lead is lost, and a planned hand-over then waits up to 10 s for the work to return.
+   * Write through `kv`, since nothing can cancel a promise. During an outage, this call waits.
    *
-   * Before this call and after its end, the node leaves the lead to nodes that have work. If `work` throws, this
-   * rejects, and the node also stays behind the others for a back-off, which outlasts a restart. An error after
-   * the signal was aborted is only logged. Write through `kv`, since nothing can cancel a promise.
+   * Call it once your program is ready. Before this call and after its end, the node leaves the lead to nodes that have
+   * work. It competes at once, however, if you call {@link isLeader} or listen for `leader` or `change`.
+   *
+   * If `work` throws, this rejects and another node takes over. Call it again to become a candidate again, after a
+   * back-off that outlasts a restart. An exit with an error code during the work counts as a failure too. An error
+   * after the signal was aborted is only logged, and the node stands by.
    */
   tryLead<T>(
     work: (signal: AbortSignal, token: number, kv: Kv) => T | Promise<T>,
     options?: Cancel,
   ): Promise<T | undefined>;
-  /** Like {@link tryLead}, but keeps the lead unless `work` throws, and fails with `CLOSED` once the node has stopped. */
+  /**
+   * Runs `work` whenever this node leads.
+   *
+   * @deprecated Use {@link tryLead}, which takes the same arguments. It lets another node take over when the work
+   * returns or is cancelled, whereas this call keeps the lead. When the node stops, `tryLead` resolves with
+   * `undefined`, whereas this call rejects with `CLOSED`.
+   */
   whileLeader<T>(work: (signal: AbortSignal, token: number, kv: Kv) => T | Promise<T>, options?: Cancel): Promise<T>;
   /**
+   * Waits until this node leads. Prefer {@link tryLead}, which also reports a failure and waits for the next lead.
+   * Release the claim when its signal is aborted: the successor waits up to 10 s for that.
+   */
+  leadership(options?: Cancel): Promise<Leadership>;
+  /** Whether this node is the only leader, for certain, at this moment. */
+  isLeader(): boolean;
+  /** Changes the preference to lead: lower is better. */
+  setMetric(metric: number): Promise<void>;
+  /**
+   * Leaves the lead to any other node for `time` milliseconds, 60,000 by default. A later call replaces the time, so 0
+   * ends the step-down.
+   */
+  stepDown(time?: number): Promise<void>;
+
+  // Consumers
+
+  /**
    * Calls `handler` for each message, on the leader only, at least once and in order. It resolves when the node stops.
-   * If the handler throws, this rejects, and the next leader gets the same message.
+   * If the handler throws, this rejects, and the next leader gets the same message. Catch the error or set `deadLetter`
+   * to go on.
    */
   consume(
     name: string,
@@ -553,27 +665,48 @@ export class RaftNode extends State<NodeEvents> {
     handler: (messages: Message[], out: Output) => unknown,
     options?: ConsumeOptions & { batch?: number },
   ): Promise<void>;
-  /** Asks all nodes, and judges the cluster and its consumers as `mqraft status` does. */
-  health(options?: Cancel): Promise<Health>;
   /** Deletes a consumer's session from the broker, with all messages that it has not handled. */
   removeConsumer(name: string, options?: Cancel): Promise<void>;
-  /** Leaves the lead to any other node for `time` milliseconds, 60,000 by default. A later call replaces the time. */
-  stepDown(time?: number): Promise<void>;
+
+  // The cluster
+
+  status(): (Status & { isLeader: boolean; token: number | null }) | null;
+  /** The nodes that are online. */
+  nodes(): ActiveNode[];
+  /** Asks all nodes, and judges the cluster and its consumers as `mqraft status` does. */
+  health(options?: Cancel): Promise<Health>;
+  /** Waits until this node knows a leader, and returns its name. */
+  waitForLeader(options?: RequestOptions): Promise<string>;
   /** Continues without the nodes that this one waits for, which must be off. Writes that only they have are lost. */
   takeOver(): Promise<void>;
+
+  // Keys
+
   /** Reads a key as it stands on this node: at once, and perhaps behind. */
   getStale(key: Data): Promise<Buffer | null>;
   getStale(key: Data, encoding: BufferEncoding): Promise<string | null>;
-  /** Lets the process end although this node lives. */
-  unref(): this;
-  ref(): this;
+
+  // The interface of 1.2.1
+
+  /** The node of a program that was written for node-raft-over-mqtt 1.2.1; one for each process. */
+  static initialize(client: MQTTClient, id: string): ClassicNode;
+  static readonly TOPICS: { ELECTION: string; HEARTBEAT: string; VOTE: string };
+  static readonly STATES: { FOLLOWER: string; CANDIDATE: string; LEADER: string };
 }
 
-/** A process that uses a cluster and is no node of it. Its `log` events say why `whileElected` gets no answer. */
+/**
+ * A process that uses a cluster without being a node. It cannot lead, so run exclusive work with {@link whileElected}.
+ * Its `log` events say why that call gets no answer.
+ *
+ * A client keeps its process alive during that work, but not for a lock. It handles signals as a {@link RaftNode} does.
+ */
 export class RaftClient extends State<Pick<NodeEvents, 'log'>> {
   private constructor();
   static connect(options: ClusterOptions & Cancel): Promise<RaftClient>;
-  /** Gives up its locks and elections, sends what was published, and ends the connection. */
+  /**
+   * Gives up its locks and elections, and ends the connection. It waits up to 2 s for the work of {@link whileElected},
+   * and sends what was published, unless the broker is away.
+   */
   close(): Promise<void>;
   [Symbol.asyncDispose](): Promise<void>;
 }

@@ -256,7 +256,7 @@ class RaftNode extends State {
     return this.#work(work, options, true);
   }
 
-  /** The same, but the node keeps the lead unless the work throws. */
+  /** @deprecated Use `tryLead`. With this call, the node keeps the lead unless the work throws. */
   async whileLeader(work, options) {
     return this.#work(work, options, false);
   }

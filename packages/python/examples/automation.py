@@ -34,7 +34,7 @@ async def main(name: str, broker: str, key_file: str) -> None:
             await lead.kv.put(f"light/{room}", change.value or "off")
 
     async with node:
-        await node.while_leader(automation)
+        await node.try_lead(automation)
 
 
 if __name__ == "__main__":

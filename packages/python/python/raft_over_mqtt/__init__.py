@@ -1,5 +1,6 @@
 """Exactly one active process, and one agreed state, over the MQTT broker you already have.
 
+Begin with :class:`RaftNode`, which says which call to take when.
 Everything here is for `asyncio`; :mod:`raft_over_mqtt.sync` has the same for programs without it.
 """
 

@@ -79,7 +79,10 @@ class Subscription(_Receiver, AsyncIterator[Message]):
 
 
 class Output:
-    """The second argument of a consumer's handler. It works until the handler ends."""
+    """The second argument of a consumer's handler. It works until the handler ends.
+
+    If a call through it fails in a task that nothing awaits, the handler fails too.
+    """
 
     def __init__(
         self, way: Bridge, consumer: int, event: dict[str, Any], ask_node: Callable[..., Awaitable[Any]]

@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Literal, TypedDict, TypeVar
 
 from ._arguments import check_callable, milliseconds, with_options_of
 from ._bridge import bridge, directories, hand_over_at_end, hiding_nothing
+from ._deprecation import deprecated
 from ._health import Health, health_of
 from ._message import ConsumeOptions, Message, native_keywords
 from ._messaging import Consumer, Output
@@ -107,7 +108,8 @@ def _option(name: str, value: object) -> object:
 class RaftClient(State):
     """A process that uses a cluster and is no node of it: `async with RaftClient("mqtt://broker", …) as client`.
 
-    The options are those of :class:`RaftNode`. Times are in seconds.
+    It cannot lead, so run exclusive work with :meth:`while_elected`. Its options, and how it handles signals and forks,
+    are those of :class:`RaftNode`. Times are in seconds.
     """
 
     def __init__(
@@ -179,13 +181,35 @@ class RaftClient(State):
 
 
 class RaftNode(State):
-    """A node of a cluster: it votes, holds the state and may lead.
+    """A node of a cluster: it votes, holds the state and may lead. Make one with :meth:`elect`.
 
-    >>> async with RaftNode(
-    ...     "mqtt://127.0.0.1", "gw-1", voters=["gw-1", "gw-2", "gw-3"], data_dir="/var/lib/gw", insecure=True
-    ... ) as node:
-    ...     async with node.leadership() as lead:
-    ...         print("the only one, with fencing token", lead.token)
+    >>> async def work(lead):
+    ...     print("the only one, with fencing token", lead.token)
+    >>> async with RaftNode.elect("mqtt://localhost", "gw-1") as node:
+    ...     await node.try_lead(work)
+
+    Which call to take:
+
+    - :meth:`try_lead` runs work on one node at a time.
+    - :meth:`consume` handles MQTT messages on one node, and loses none in a failover.
+    - :meth:`while_elected` runs several jobs that may be on different machines, or a job in a client.
+    - :meth:`lock` lets processes take turns at a resource.
+    - :meth:`is_leader` tells whether this node leads right now.
+
+    The other calls, by subject:
+
+    - The lead: `leadership`, `set_metric`, `step_down`, `transfer`.
+    - Messages: `consume_batches`, `remove_consumer`, `publish`, `reply`, `subscribe`, `set_will`.
+    - Keys: `put`, `get`, `entry`, `get_stale`, `list`, `delete`, `cas`, `add`, `txn`, `watch`.
+    - Leases: `grant`, `keep_alive`, `revoke`.
+    - Locks and named elections: `try_lock`, `campaign`, `candidate`, `elected`.
+    - The cluster: `status`, `nodes`, `health`, `wait_for_leader`, `members`, `take_over`, `request`.
+
+    Ctrl-C, `SIGTERM`, `SIGHUP` and `sys.exit()` hand over the lead, locks and elections. `SIGTERM` ends even a hung
+    program after a second, unless a consumer's handler is running. If you handle a signal yourself, nodes and clients
+    work until you exit. Do so, and call :meth:`stop`, if your work has to clean up after `SIGTERM`.
+
+    After a `fork`, the child must start its own node or client. Using the parent's raises a `RuntimeError`.
 
     Times are in seconds. An option that is not given has the default of the library: docs/cli.md lists them, by the
     same names.
@@ -252,9 +276,16 @@ class RaftNode(State):
         """Say what the node is; it does not run yet. `data_dir` is required, except by :meth:`elect`.
 
         `voters` found the cluster and vote: the same list on each, and the first start needs all of them. With `auto`
-        in its place the node joins the cluster that is there, or founds it; with `join` it founds none. All nodes have
-        the same `cluster_key`: :func:`generate_key` makes one. A program that hangs for `stall_timeout` seconds, 8 by
-        default, gives up the lead and its elections; 0 turns that off.
+        in its place, a node that has no data joins the cluster that it hears, or else creates one; with `join` it
+        creates none. With `auto`, two can therefore lead while a broker's servers cannot reach each other, so use
+        `voters` on a clustered or bridged broker. All nodes have the same `cluster_key`: :func:`generate_key` makes
+        one. `failover` limits the downtime after a machine dies.
+
+        A program that hangs for `stall_timeout` seconds (8 by default, or 0 for no limit) gives up the lead and each
+        election in which another candidate waits, but keeps its locks. A hang is a blocked event loop, or with `sync`
+        an extension that holds the GIL. A thread that waits, as in a stuck read, is not noticed, so give such calls a
+        timeout. When the program wakes, `is_held` is false, the work is cancelled, and it stands again after a
+        back-off.
 
         One of two nodes goes on without the other with `tiebreaker="broker"`, or with a `fence` command that switches
         the other machine off. Where neither can decide, `take_over_after` lets it go on after so many seconds without a
@@ -297,14 +328,16 @@ class RaftNode(State):
         self._calling: set[asyncio.Future[object]] = set()
         self._telling: asyncio.Task[None] | None = None
 
+    # Starting and stopping
+
     @classmethod
     @with_options_of(__init__)
     def elect(cls, *args: Any, **options: Any) -> RaftNode:
         """Make a node for leader election and presence: `async with RaftNode.elect("mqtt://localhost", "gw-1")`.
 
-        The node with the lowest `metric` leads, down to the last one left. It needs no voters and no `data_dir`, and a
-        cluster key only if the broker is on another machine. The options are those of the constructor, and each
-        overrides a default of this mode.
+        The node with the lowest `metric` leads, down to the last one left. It needs no voters, a `data_dir` only if
+        you store keys, and a cluster key only if the broker is on another machine. The options are those of the
+        constructor, and each overrides a default of this mode.
 
         The broker must be one process, which `single_broker` declares. On a clustered or bridged one, set `replicas` to
         the most processes that ever run at once: a leader then needs more than half that many. `ephemeral` declares
@@ -412,59 +445,32 @@ class RaftNode(State):
         with hiding_nothing(kind):
             await self.stop()
 
-    def is_leader(self) -> bool:
-        """Whether this node is the only leader, for certain, at this moment. From any thread."""
-        way, handle = self._way, self._handle
-        return way is not None and handle is not None and way.engine.is_leader(handle)
-
-    def _look(self) -> dict[str, Any] | None:
-        way, handle = self._way, self._handle
-        return None if way is None or handle is None else way.engine.look(handle)
-
-    def status(self) -> Status | None:
-        """How the node is; `None` unless it runs."""
-        look = self._look()
-        if look is None:
-            return None
-        names = {"leaderMetric": "leader_metric", "missingVoters": "missing_voters"}
-        fields = {names.get(name, name): value for name, value in look["status"].items()}
-        lease = fields.pop("lease")
-        return Status(**fields, lease=None if lease is None else lease / 1000)
-
-    def nodes(self) -> list[ActiveNode]:
-        """The nodes that are there."""
-        look = self._look()
-        return [ActiveNode(**node) for node in look["nodes"]] if look else []
-
-    async def wait_for_leader(self, *, timeout: float | None = None) -> str:
-        """Wait until the node knows a leader, and name it."""
-        leader: str = await self._ask("waitForLeader", timeout=milliseconds(timeout))
-        return leader
-
-    async def set_metric(self, metric: float) -> None:
-        """Change the preference to lead: lower is better."""
-        await self._ask("setMetric", metric=metric)
-
-    def leadership(self) -> Claiming:
-        """Wait until this node is the only leader: `async with node.leadership() as lead`."""
-        return Claiming(lambda: self._claim("lead"))
+    # Working as the leader
 
     async def try_lead(self, work: Callable[[Claim], Awaitable[T]]) -> T | None:
         """Run `work` whenever this node leads, until it returns by itself or the node is stopped.
 
         It is cancelled when the lead is lost, and a planned hand-over then waits up to 10 s for its `finally` blocks.
+        This returns the work's result, or `None` if the node was stopped. During an outage, it waits.
 
-        Before this call and after its end, the node leaves the lead to nodes that have work. If `work` raises, so does
-        this, and the node also stays behind the others for a back-off, which outlasts a restart. An error after
-        the lead was lost is only logged.
+        Call it once your program is ready. Before this call and after its end, the node leaves the lead to nodes that
+        have work. It competes at once, however, if you call :meth:`is_leader` or pass `on_leader`.
+
+        If `work` raises, so does this, and another node takes over. Call it again to become a candidate again, after a
+        back-off that outlasts a restart. An error after the lead was lost is only logged, and the node stands by.
         """
         check_callable(work, "work")
         with await self._worker(gives_way=True):
             return await while_held(self.leadership, work, forgiven=Exception)
         return None
 
+    @deprecated("Use `try_lead`, which also lets another node take over when the work returns or is cancelled.")
     async def while_leader(self, work: Callable[[Claim], Awaitable[T]]) -> T:
-        """Like :meth:`try_lead`, but keep the lead unless `work` raises, and raise `Closed` when the node stops."""
+        """Deprecated: use :meth:`try_lead`, which takes the same work.
+
+        Unlike `try_lead`, this keeps the lead when the work returns or is cancelled, and raises `Closed` when the node
+        stops. It also raises an error of the work that follows the loss of the lead, unless that is a `RaftError`.
+        """
         check_callable(work, "work")
         with await self._worker(gives_way=False):
             return await while_held(self.leadership, work)
@@ -493,6 +499,28 @@ class RaftNode(State):
 
         return reporting()
 
+    def leadership(self) -> Claiming:
+        """Wait until this node is the only leader: `async with node.leadership() as lead`.
+
+        Prefer :meth:`try_lead`, which also waits for the next lead. The node keeps the lead if this block fails.
+        """
+        return Claiming(lambda: self._claim("lead"))
+
+    def is_leader(self) -> bool:
+        """Whether this node is the only leader, for certain, at this moment. From any thread."""
+        way, handle = self._way, self._handle
+        return way is not None and handle is not None and way.engine.is_leader(handle)
+
+    async def set_metric(self, metric: float) -> None:
+        """Change the preference to lead: lower is better."""
+        await self._ask("setMetric", metric=metric)
+
+    async def step_down(self, seconds: float = 60) -> None:
+        """Leave the lead to any other node for this time. A later call replaces the time, so 0 ends the step-down."""
+        await self._ask("stepDown", time=milliseconds(seconds, "`seconds`"))
+
+    # Consumers
+
     async def consume(
         self,
         name: str,
@@ -503,8 +531,10 @@ class RaftNode(State):
         """Await `handler(message, out)` for each message, on the leader only, at least once and in order.
 
         This returns when the node stops. The handler is cancelled if the lead is lost, but a planned hand-over lets it
-        finish. If it raises, so does this, and the next leader gets the same message.
-        :class:`ConsumeOptions` lists the options.
+        finish. :meth:`stop`, `SIGTERM` and `SIGHUP` give it up to 10 s for that.
+
+        If the handler raises, so does this, and the next leader gets the same message. Catch the error or set
+        `dead_letter` to go on. :class:`ConsumeOptions` lists the options.
         """
         check_callable(handler, "handler")
         await (await self._consumer(name, filters, 1, options)).run(lambda messages, out: handler(messages[0], out))
@@ -535,21 +565,45 @@ class RaftNode(State):
         )
         return Consumer(way, made["handle"], self._ask, retries=options.get("dead_letter") is not None)
 
-    async def health(self) -> Health:
-        """Ask all nodes, and judge the cluster and its consumers as `mqraft status` does."""
-        return health_of(await self._ask("health"))
-
     async def remove_consumer(self, name: str) -> None:
         """Delete a consumer's session from the broker, with all messages that it has not handled."""
         await self._ask("removeConsumer", name=name)
 
-    async def step_down(self, seconds: float = 60) -> None:
-        """Leave the lead to any other node for this time. A later call replaces the time, so 0 ends the step-down."""
-        await self._ask("stepDown", time=milliseconds(seconds, "`seconds`"))
+    # The cluster
+
+    def status(self) -> Status | None:
+        """How the node is; `None` unless it runs."""
+        look = self._look()
+        if look is None:
+            return None
+        names = {"leaderMetric": "leader_metric", "missingVoters": "missing_voters"}
+        fields = {names.get(name, name): value for name, value in look["status"].items()}
+        lease = fields.pop("lease")
+        return Status(**fields, lease=None if lease is None else lease / 1000)
+
+    def nodes(self) -> list[ActiveNode]:
+        """The nodes that are there."""
+        look = self._look()
+        return [ActiveNode(**node) for node in look["nodes"]] if look else []
+
+    def _look(self) -> dict[str, Any] | None:
+        way, handle = self._way, self._handle
+        return None if way is None or handle is None else way.engine.look(handle)
+
+    async def health(self) -> Health:
+        """Ask all nodes, and judge the cluster and its consumers as `mqraft status` does."""
+        return health_of(await self._ask("health"))
+
+    async def wait_for_leader(self, *, timeout: float | None = None) -> str:
+        """Wait until the node knows a leader, and name it."""
+        leader: str = await self._ask("waitForLeader", timeout=milliseconds(timeout))
+        return leader
 
     async def take_over(self) -> None:
         """Continue without the missing nodes, which must be off. Writes that only they have are lost."""
         await self._ask("takeOver")
+
+    # Keys
 
     async def get_stale(self, key: str | bytes) -> bytes | None:
         """Read a key as it stands on this node: at once, and perhaps behind."""

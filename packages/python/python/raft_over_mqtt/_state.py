@@ -163,7 +163,8 @@ else:
 class Claiming(Awaitable[Claim]):
     """A claim that is not made yet: `await` makes it, and `async with` holds it for a block.
 
-    If the claim is lost, the block is cancelled, and :class:`LeaseEnded` is raised after it.
+    If the claim is lost, the block is cancelled, and :class:`LeaseEnded` is raised after it. If you hold the lead or an
+    election outside a block, release it when you have to give way. The successor waits up to 10 s for that.
     """
 
     def __init__(self, claim: Callable[[], Awaitable[Claim]]) -> None:
@@ -227,6 +228,10 @@ class Candidate:
 
     It stands once at a time. When it has to give way, the next one starts only after its work or its `async with` block
     has ended. A claim that was merely awaited passes on when it is released, or after 10 s.
+
+    >>> candidate = await node.candidate("collector", "gw-1", priority=150)
+    >>> working = asyncio.create_task(candidate.while_elected(work))
+    >>> await candidate.set_unfit("the adapter is gone")
     """
 
     def __init__(self, state: State, handle: int, request: dict[str, Any]) -> None:
@@ -317,7 +322,7 @@ class Watch(AsyncIterator[Change]):
 
 
 class State(Kv):
-    """The replicated state."""
+    """The calls that nodes and clients share."""
 
     _way: Bridge | None = None
     _handle: int | None = None
@@ -350,6 +355,8 @@ class State(Kv):
         way, handle = self._running()
         return await way.ask(op, on=handle, warn=lambda line: self._log(line, "warn", line), **request)
 
+    # Messages
+
     async def publish(
         self, topic: str, payload: Data, *, qos: int = 1, retain: bool = False, **properties: Unpack[Properties]
     ) -> None:
@@ -377,6 +384,8 @@ class State(Kv):
         way, _ = self._running()
         return Subscription(way, (await self._ask("subscribe", filter=filter, qos=qos))["handle"])
 
+    # Watches and leases
+
     def watch(self, keys: Data | Prefix, *, since: int | None = None, current: bool = False) -> Watch:
         """Tell every change from the revision `since` on; without it, from when the watch has begun.
 
@@ -401,17 +410,7 @@ class State(Kv):
         """End a lease and remove what goes with it."""
         await self._ask("revoke", lease=lease)
 
-    async def _claim(self, op: str, **request: Any) -> Claim:
-        """Wait for a claim. A place in the queue that an outage of the broker ends is taken again after it."""
-        way, _ = self._running()
-        return Claim(way, await self._ask(op, **request), self, leads=op == "lead")
-
-    async def _win(self, **request: Any) -> Claim:
-        """Wait for a win that still holds: one may have come and gone while the event loop hung."""
-        while not (claim := await self._claim("campaign", **request)).is_held:
-            claim._leave()
-        self._wins = [claim, *(other for other in self._wins if other.is_held)]
-        return claim
+    # Locks and named elections
 
     def lock(self, name: str, *, permits: int | None = None, ttl: float | None = None) -> Claiming:
         """Wait for a lock, first come, first served: `async with node.lock("press-7")`.
@@ -428,6 +427,55 @@ class State(Kv):
         claim = await self._ask("lock", **request)
         return claim and Claim(way, claim, self)
 
+    async def while_elected(
+        self,
+        name: str,
+        value: Data,
+        work: Callable[[Claim], Awaitable[T]],
+        *,
+        ttl: float | None = None,
+        priority: int | None = None,
+        failback: float | None = None,
+    ) -> T:
+        """Run `work` whenever this process wins the election `name`, until it returns by itself.
+
+        Others see the winner as `value`. The winner need not be the leader, so a client can stand, and each job can
+        have its own election. For a node's only job, use :meth:`RaftNode.try_lead`.
+
+        The work is cancelled when the election is lost. If it raises, so does this, and the next candidate wins. Only a
+        `RaftError` that follows the loss is logged instead. This waits through an outage, and raises `Closed` once the
+        node or client has ended. With `priority` or `failback` it stands as a :meth:`candidate`.
+        """
+        if priority is not None or failback is not None:
+            candidate = await self.candidate(name, value, priority=priority, failback=failback, ttl=ttl)
+            return await candidate.while_elected(work)
+        return await while_held(lambda: self._campaign(name, value, ttl, patient=True), work)
+
+    def campaign(
+        self,
+        name: str,
+        value: Data,
+        *,
+        ttl: float | None = None,
+        priority: int | None = None,
+        failback: float | None = None,
+    ) -> Claiming:
+        """Stand in a named election until it is won; `value` is what others see of the winner.
+
+        Prefer :meth:`while_elected`, unless your work is not one function.
+
+        The win outlives a process that vanishes by `ttl` seconds: by default 65 % of `failover`, or else 5.
+        With `priority` or `failback` it stands as a :meth:`candidate`.
+        """
+        if priority is None and failback is None:
+            return self._campaign(name, value, ttl, patient=False)
+
+        async def stand() -> Claim:
+            candidate = await self.candidate(name, value, priority=priority, failback=failback, ttl=ttl)
+            return await candidate.campaign()
+
+        return Claiming(stand)
+
     async def candidate(
         self,
         name: str,
@@ -441,63 +489,35 @@ class State(Kv):
         """Make a candidate of the service `name`, which `mqraft service` lists and moves. It does not stand yet.
 
         Of the fit standbys the one with the highest `priority` wins, 100 by default. With `failback` the service moves
-        to a higher priority once that has been fit for so many seconds. A `permanent` service stays listed, as down,
-        when its last candidate has gone.
+        to a higher priority once that has been fit for so many seconds. A candidate that keeps crashing waits longer.
+        A `permanent` service stays listed, as down, when its last candidate has gone.
         """
         candidacy = {"priority": priority, "failback": milliseconds(failback), "permanent": permanent}
         made = await self._ask("candidate", machine=machine, **candidacy)
         return Candidate(self, made["handle"], {"name": name, "value": machine, "ttl": milliseconds(ttl)})
 
-    def campaign(
-        self,
-        name: str,
-        value: Data,
-        *,
-        ttl: float | None = None,
-        priority: int | None = None,
-        failback: float | None = None,
-    ) -> Claiming:
-        """Stand in a named election until it is won; `value` is what others see of the winner.
-
-        It outlives a process that vanishes by `ttl` seconds: by default 65 % of `failover`, or else 5.
-        With `priority` or `failback` it stands as a :meth:`candidate`.
-        """
-        if priority is None and failback is None:
-            return self._campaign(name, value, ttl, patient=False)
-
-        async def stand() -> Claim:
-            candidate = await self.candidate(name, value, priority=priority, failback=failback, ttl=ttl)
-            return await candidate.campaign()
-
-        return Claiming(stand)
+    async def elected(self, name: str) -> tuple[bytes, int] | None:
+        """Tell the value and the token of a named election's winner."""
+        winner = await self._ask("elected", name=name)
+        return winner and (winner["value"], winner["token"])
 
     def _campaign(self, name: str, value: Data, ttl: float | None, *, patient: bool) -> Claiming:
         request = {"name": name, "value": value, "ttl": milliseconds(ttl), "patient": patient}
         return Claiming(lambda: self._win(**request))
 
-    async def while_elected(
-        self,
-        name: str,
-        value: Data,
-        work: Callable[[Claim], Awaitable[T]],
-        *,
-        ttl: float | None = None,
-        priority: int | None = None,
-        failback: float | None = None,
-    ) -> T:
-        """Run `work` while this process is the winner of a named election, as `while_leader` of a node.
+    async def _win(self, **request: Any) -> Claim:
+        """Wait for a win that still holds: one may have come and gone while the event loop hung."""
+        while not (claim := await self._claim("campaign", **request)).is_held:
+            claim._leave()
+        self._wins = [claim, *(other for other in self._wins if other.is_held)]
+        return claim
 
-        While no leader answers, it goes on trying. With `priority` or `failback` it stands as a :meth:`candidate`.
-        """
-        if priority is not None or failback is not None:
-            candidate = await self.candidate(name, value, priority=priority, failback=failback, ttl=ttl)
-            return await candidate.while_elected(work)
-        return await while_held(lambda: self._campaign(name, value, ttl, patient=True), work)
+    async def _claim(self, op: str, **request: Any) -> Claim:
+        """Wait for a claim. A place in the queue that an outage of the broker ends is taken again after it."""
+        way, _ = self._running()
+        return Claim(way, await self._ask(op, **request), self, leads=op == "lead")
 
-    async def elected(self, name: str) -> tuple[bytes, int] | None:
-        """Tell the value and the token of a named election's winner."""
-        winner = await self._ask("elected", name=name)
-        return winner and (winner["value"], winner["token"])
+    # The cluster
 
     async def members(self) -> tuple[str, Members]:
         """Name the leader and all members."""

@@ -1,10 +1,13 @@
 """The same nodes and clients for programs without `asyncio`: each call waits for its answer.
 
+>>> import time
 >>> from raft_over_mqtt.sync import RaftNode
->>> with RaftNode("mqtt://127.0.0.1", "gw-1", voters=["gw-1"], data_dir="/var/lib/gw", insecure=True) as node:
-...     node.put("door", "open")
-...     with node.leadership() as lead:
+>>> def work(lead):
+...     while lead.is_held:
 ...         print("the only one, with fencing token", lead.token)
+...         time.sleep(1)
+>>> with RaftNode.elect("mqtt://localhost", "gw-1") as node:
+...     node.try_lead(work)
 
 An event loop on a thread of its own does the work. All calls may come from any thread, and Ctrl-C ends one that waits.
 """
@@ -27,6 +30,7 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar
 from . import _kv, _messaging, _node, _state
 from ._arguments import check_plain_function, with_options_of
 from ._bridge import hand_over_at_end, hiding_nothing
+from ._deprecation import deprecated
 from ._health import Health
 from ._kv import Data, Entries, Entry, Prefix, Transacted, Written
 from ._message import ConsumeOptions, Message, Properties
@@ -333,9 +337,11 @@ class Output:
 
 
 class _State(Kv, Generic[Of]):
-    """The replicated state."""
+    """The calls that nodes and clients share."""
 
     _inner: Of
+
+    # Messages
 
     def publish(
         self, topic: str, payload: Data, *, qos: int = 1, retain: bool = False, **properties: Unpack[Properties]
@@ -360,6 +366,8 @@ class _State(Kv, Generic[Of]):
         """Subscribe to a topic filter. It misses what is published while the connection is down."""
         return Subscription(_wait(self._inner.subscribe(filter, qos=qos)))
 
+    # Watches and leases
+
     def watch(self, keys: Data | Prefix, *, since: int | None = None, current: bool = False) -> Iterator[Change]:
         """Tell every change after this call, or from the revision `since` on."""
 
@@ -382,6 +390,8 @@ class _State(Kv, Generic[Of]):
         """End a lease and remove what goes with it."""
         _wait(self._inner.revoke(lease))
 
+    # Locks and named elections
+
     def lock(self, name: str, *, permits: int | None = None, ttl: float | None = None) -> Claim:
         """Wait for a lock: `with node.lock("press-7")`."""
         return _claim(self._inner.lock(name, permits=permits, ttl=ttl))[0]
@@ -389,6 +399,36 @@ class _State(Kv, Generic[Of]):
     def try_lock(self, name: str, *, permits: int | None = None, ttl: float | None = None) -> Claim | None:
         """Take a lock if it is free."""
         return next(iter(_claim(self._inner.try_lock(name, permits=permits, ttl=ttl))), None)
+
+    def while_elected(
+        self,
+        name: str,
+        value: Data,
+        work: Callable[[Claim], T],
+        *,
+        ttl: float | None = None,
+        priority: int | None = None,
+        failback: float | None = None,
+    ) -> T:
+        """Run `work` on this thread whenever this process wins, as :meth:`raft_over_mqtt.RaftNode.while_elected`.
+
+        It cannot be interrupted, so it has to check `claim.is_held` before each step.
+        """
+        if priority is not None or failback is not None:
+            return self.candidate(name, value, priority=priority, failback=failback, ttl=ttl).while_elected(work)
+        return _while_held(lambda: _claim(self._inner._campaign(name, value, ttl, patient=True))[0], work)
+
+    def campaign(
+        self,
+        name: str,
+        value: Data,
+        *,
+        ttl: float | None = None,
+        priority: int | None = None,
+        failback: float | None = None,
+    ) -> Claim:
+        """Stand in a named election until it is won; with `priority` or `failback` as a :meth:`candidate`."""
+        return _claim(self._inner.campaign(name, value, ttl=ttl, priority=priority, failback=failback))[0]
 
     def candidate(
         self,
@@ -406,39 +446,11 @@ class _State(Kv, Generic[Of]):
         )
         return Candidate(_wait(making))
 
-    def campaign(
-        self,
-        name: str,
-        value: Data,
-        *,
-        ttl: float | None = None,
-        priority: int | None = None,
-        failback: float | None = None,
-    ) -> Claim:
-        """Stand in a named election until it is won; with `priority` or `failback` as a :meth:`candidate`."""
-        return _claim(self._inner.campaign(name, value, ttl=ttl, priority=priority, failback=failback))[0]
-
-    def while_elected(
-        self,
-        name: str,
-        value: Data,
-        work: Callable[[Claim], T],
-        *,
-        ttl: float | None = None,
-        priority: int | None = None,
-        failback: float | None = None,
-    ) -> T:
-        """Run `work` when this process is the winner of a named election, as `while_leader` of a node.
-
-        While no leader answers, it goes on trying. With `priority` or `failback` it stands as a :meth:`candidate`.
-        """
-        if priority is not None or failback is not None:
-            return self.candidate(name, value, priority=priority, failback=failback, ttl=ttl).while_elected(work)
-        return _while_held(lambda: _claim(self._inner._campaign(name, value, ttl, patient=True))[0], work)
-
     def elected(self, name: str) -> tuple[bytes, int] | None:
         """Tell the value and the token of a named election's winner."""
         return _wait(self._inner.elected(name))
+
+    # The cluster
 
     def members(self) -> tuple[str, Members]:
         """Name the leader and all members."""
@@ -454,7 +466,10 @@ class _State(Kv, Generic[Of]):
 
 
 class RaftClient(_State[_node.RaftClient]):
-    """A process that uses a cluster and is no node of it; the options are those of `raft_over_mqtt.RaftClient`."""
+    """A process that uses a cluster without being a node, as :class:`raft_over_mqtt.RaftClient`.
+
+    It cannot lead, so run exclusive work with :meth:`while_elected`.
+    """
 
     @with_options_of(_node.RaftClient.__init__)
     def __init__(self, *args: Any, **options: Any) -> None:
@@ -511,7 +526,18 @@ class _Callbacks:
 
 
 class RaftNode(_State[_node.RaftNode]):
-    """A node of a cluster; the options are those of `raft_over_mqtt.RaftNode`. Callbacks come on another thread."""
+    """A node of a cluster. Start one with :meth:`elect`. Its callbacks come on another thread.
+
+    - :meth:`try_lead` runs work on one node at a time.
+    - :meth:`consume` handles MQTT messages on one node, and loses none in a failover.
+    - :meth:`while_elected` runs several jobs that may be on different machines, or a job in a client.
+    - :meth:`lock` lets processes take turns at a resource.
+    - :meth:`is_leader` tells whether this node leads right now.
+
+    :class:`raft_over_mqtt.RaftNode` lists the other calls by subject, and explains the options and signals.
+    """
+
+    # Starting and stopping
 
     @with_options_of(_node.RaftNode.__init__)
     def __init__(self, *args: Any, **options: Any) -> None:
@@ -563,29 +589,7 @@ class RaftNode(_State[_node.RaftNode]):
         with hiding_nothing(kind):
             self.stop()
 
-    def is_leader(self) -> bool:
-        """Whether this node is the only leader, for certain, at this moment."""
-        return self._inner.is_leader()
-
-    def status(self) -> Status | None:
-        """How the node is; `None` unless it runs."""
-        return self._inner.status()
-
-    def nodes(self) -> Sequence[ActiveNode]:
-        """The nodes that are there."""
-        return self._inner.nodes()
-
-    def wait_for_leader(self, *, timeout: float | None = None) -> str:
-        """Wait until the node knows a leader, and name it."""
-        return _wait(self._inner.wait_for_leader(timeout=timeout))
-
-    def set_metric(self, metric: float) -> None:
-        """Change the preference to lead: lower is better."""
-        _wait(self._inner.set_metric(metric))
-
-    def leadership(self) -> Claim:
-        """Wait until this node is the only leader: `with node.leadership() as lead`."""
-        return _claim(self._inner.leadership())[0]
+    # Working as the leader
 
     def try_lead(self, work: Callable[[Claim], T]) -> T | None:
         """Run `work` on this thread whenever the node leads, as :meth:`raft_over_mqtt.RaftNode.try_lead`.
@@ -597,11 +601,37 @@ class RaftNode(_State[_node.RaftNode]):
             return _while_held(self.leadership, work, forgiven=Exception)
         return None
 
+    @deprecated("Use `try_lead`, which also lets another node take over when the work returns.")
     def while_leader(self, work: Callable[[Claim], T]) -> T:
-        """Like :meth:`try_lead`, but keep the lead unless `work` raises, and raise `Closed` when the node stops."""
+        """Deprecated: use :meth:`try_lead`, which takes the same work.
+
+        Unlike `try_lead`, this keeps the lead when the work returns, and raises `Closed` when the node stops. It also
+        raises an error of the work that follows the loss of the lead, unless that is a `RaftError`.
+        """
         check_plain_function(work, "work")
         with _wait(self._inner._worker(gives_way=False)):
             return _while_held(self.leadership, work)
+
+    def leadership(self) -> Claim:
+        """Wait until this node is the only leader: `with node.leadership() as lead`.
+
+        Prefer :meth:`try_lead`, which also waits for the next lead. The node keeps the lead if this block fails.
+        """
+        return _claim(self._inner.leadership())[0]
+
+    def is_leader(self) -> bool:
+        """Whether this node is the only leader, for certain, at this moment."""
+        return self._inner.is_leader()
+
+    def set_metric(self, metric: float) -> None:
+        """Change the preference to lead: lower is better."""
+        _wait(self._inner.set_metric(metric))
+
+    def step_down(self, seconds: float = 60) -> None:
+        """Leave the lead to any other node for this time. A later call replaces the time."""
+        _wait(self._inner.step_down(seconds))
+
+    # Consumers
 
     def consume(
         self,
@@ -610,7 +640,10 @@ class RaftNode(_State[_node.RaftNode]):
         handler: Callable[[Message, Output], object],
         **options: Unpack[ConsumeOptions],
     ) -> None:
-        """Call `handler` on this thread, as :meth:`raft_over_mqtt.RaftNode.consume`. It cannot be interrupted."""
+        """Call `handler` on this thread, as :meth:`raft_over_mqtt.RaftNode.consume`.
+
+        It cannot be interrupted, so it has to check `out.is_active` between the steps of long work.
+        """
         check_plain_function(handler, "handler")
         consumer = _wait(self._inner._consumer(name, filters, 1, options))
         self._run(consumer, lambda messages, out: handler(messages[0], out))
@@ -644,21 +677,33 @@ class RaftNode(_State[_node.RaftNode]):
             self._consuming.discard(threading.get_ident())
             _end(consumer._close())
 
-    def health(self) -> Health:
-        """Ask all nodes, and judge the cluster and its consumers as `mqraft status` does."""
-        return _wait(self._inner.health())
-
     def remove_consumer(self, name: str) -> None:
         """Delete a consumer's session from the broker, with all messages that it has not handled."""
         _wait(self._inner.remove_consumer(name))
 
-    def step_down(self, seconds: float = 60) -> None:
-        """Leave the lead to any other node for this time. A later call replaces the time."""
-        _wait(self._inner.step_down(seconds))
+    # The cluster
+
+    def status(self) -> Status | None:
+        """How the node is; `None` unless it runs."""
+        return self._inner.status()
+
+    def nodes(self) -> Sequence[ActiveNode]:
+        """The nodes that are there."""
+        return self._inner.nodes()
+
+    def health(self) -> Health:
+        """Ask all nodes, and judge the cluster and its consumers as `mqraft status` does."""
+        return _wait(self._inner.health())
+
+    def wait_for_leader(self, *, timeout: float | None = None) -> str:
+        """Wait until the node knows a leader, and name it."""
+        return _wait(self._inner.wait_for_leader(timeout=timeout))
 
     def take_over(self) -> None:
         """Continue without the missing nodes, which must be off. Writes that only they have are lost."""
         _wait(self._inner.take_over())
+
+    # Keys
 
     def get_stale(self, key: Data) -> bytes | None:
         """Read a key as it stands on this node: at once, and perhaps behind."""
