@@ -170,11 +170,16 @@ impl Window {
         Ok(Some(call))
     }
 
-    pub(super) fn messages(&self, call: &Call) -> Vec<Message> {
+    /// Returns the messages for a call, and marks them as redelivered for any later one.
+    pub(super) fn messages(&mut self, call: &Call) -> Vec<Message> {
         self.waiting
-            .iter()
+            .iter_mut()
             .take(call.count)
-            .map(|it| it.message.clone())
+            .map(|it| {
+                let message = it.message.clone();
+                it.message.redelivered = true;
+                message
+            })
             .collect()
     }
 
@@ -220,10 +225,6 @@ impl Window {
         call: &Call,
         cause: &str,
     ) -> Result<Duration> {
-        self.waiting
-            .iter_mut()
-            .take(call.count)
-            .for_each(|it| it.message.redelivered = true);
         let Some((stored, (_, limit))) = self
             .attempts
             .as_mut()

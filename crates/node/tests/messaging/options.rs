@@ -295,7 +295,8 @@ async fn a_conflict_runs_the_handler_again_and_uses_no_attempt() {
             .dead_letter("out", 1),
     );
     let mut rivals = 3;
-    let consuming = node.consume_with("test", ["in"], options, async |_, out| {
+    let consuming = node.consume_with("test", ["in"], options, async |message, out| {
+        assert!(rivals == 3 || message.redelivered, "a repeat is marked");
         let old = out.kv().get("total").await?.map(|it| it.value);
         out.kv()
             .compare_and_swap("total", old, Some(format!("{rivals} rivals").into()))
