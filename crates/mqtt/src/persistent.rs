@@ -63,7 +63,8 @@ pub(crate) struct Persistent {
     /// The first publish that the broker refused or never answered.
     failed: Option<u64>,
     /// A session of MQTT 3.1.1 was resumed, and no SUBACK has come yet, so messages come from the broker's queue. aedes
-    /// sends those without the DUP flag, and with the RETAIN flag of their publisher.
+    /// sends those without the DUP flag, and with the RETAIN flag of their publisher. A DUP flag shows another kind of
+    /// broker, in whose queue RETAIN means an old message that was replayed for an earlier SUBSCRIBE.
     is_resuming: bool,
     /// The packet ids of the messages that the caller has got, and whose PUBACKs have not been sent.
     unacknowledged: HashSet<u16>,
@@ -115,7 +116,8 @@ impl Persistent {
     /// Queues an event for the caller without ever waiting for room.
     pub(crate) fn deliver(&mut self, mut event: Event, link: &Link) {
         match &mut event {
-            Event::Message(message) if self.is_resuming && !message.duplicate => {
+            Event::Message(message) if message.duplicate => self.is_resuming = false,
+            Event::Message(message) if self.is_resuming => {
                 (message.duplicate, message.retained) = (true, false);
             }
             Event::Subscribed { .. } => self.is_resuming = false,

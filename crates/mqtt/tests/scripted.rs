@@ -500,6 +500,20 @@ async fn a_queued_message_with_its_publishers_flags_is_an_ordinary_redelivery() 
     assert_eq!(socket.read_u32().await.unwrap(), 0x7002_0007, "PUBCOMP");
 }
 
+/// Mosquitto queues the retained messages for a SUBSCRIBE behind the backlog, so the next connection can get them.
+#[tokio::test]
+async fn a_retained_message_behind_a_redelivery_keeps_its_flags() {
+    let publish = |flags: u8, id: u8| [flags, 5, 0, 1, b'a', 0, id];
+    let bytes = [&[0x20, 2, 1, 0][..], &publish(0x3a, 1), &publish(0x33, 2)].concat();
+    let (_publisher, mut events, _socket) = persistent_session(Version::V311, &bytes).await;
+    for expected in [(true, false), (false, true)] {
+        match tokio::time::timeout(DEADLINE, events.next()).await {
+            Ok(Some(Event::Message(it))) => assert_eq!((it.duplicate, it.retained), expected),
+            other => panic!("{other:?}"),
+        }
+    }
+}
+
 /// Connects with a persistent session to a broker that sends `bytes`, beginning with its CONNACK.
 async fn persistent_session(
     version: Version,
