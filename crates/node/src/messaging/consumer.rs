@@ -21,12 +21,13 @@ use crate::handle::shared::lock;
 /// The most messages in one call of `consume_batches`, unless the options say otherwise.
 const DEFAULT_BATCH: usize = 100;
 
+/// # Handling messages on the leader
 impl RaftNode {
     /// Calls `handler` for each message that matches `filters`, whenever this node is the leader.
     ///
-    /// Call this with the same `name` on every node. Each message that was published with QoS 1 or 2 is handled **at
-    /// least once and in order**, as long as the broker keeps it. It is acknowledged when the handler has returned `Ok`
-    /// and the broker has accepted what the handler published.
+    /// Call this on every node with the same `name`, which follows the rules for a node's name. Each message that was
+    /// published with QoS 1 or 2 is handled **at least once and in order**, as long as the broker keeps it. It is
+    /// acknowledged when the handler has returned `Ok` and the broker has accepted what the handler published.
     ///
     /// ```no_run
     /// # async fn example(node: raft_over_mqtt::RaftNode) -> Result<(), Box<dyn std::error::Error>> {
@@ -42,22 +43,38 @@ impl RaftNode {
     /// # }
     /// ```
     ///
-    /// A planned hand-over waits up to ten seconds for the running handler, and repeats nothing. If the lease ends, the
-    /// handler is dropped at its next `.await`. Possible repeats are marked as [`redelivered`](Message::redelivered).
+    /// A planned hand-over waits up to ten seconds for the running handler, and repeats nothing. So do not await a
+    /// shutdown inside the handler. After that time, or if the lease ends, the handler is dropped at its next `.await`,
+    /// with a warning. See [`Message::redelivered`] for the ways in which a message can come twice.
     ///
     /// The broker collects messages from the moment that a leader first subscribes, so a consumer gets no retained
-    /// messages from before. `docs/messaging.md` lists the limits of brokers, above all the length of their queues.
-    ///
-    /// Inside `tokio::spawn`, write `async move |message, out|`. A closure that borrows makes the compiler report that
-    /// "implementation of `Send` is not general enough".
+    /// messages from before. It buffers 32 MiB, and about as much again in a batch, and leaves the rest at the broker.
+    /// `docs/messaging.md` lists the limits of brokers, above all the length of their queues.
     ///
     /// This returns `Ok` when the node is shut down. If it is dropped, and the node has no other work, the node leads
     /// only if no other can.
     ///
+    /// # Filters
+    ///
+    /// A wildcard such as `#` leaves out the cluster's own topics, and the consumer's dead letters and availability.
+    /// If two filters overlap in part, as `+/heat` and `hall/#` do, the broker may deliver a message once for each.
+    ///
+    /// A leader unsubscribes from the filters that only another version of your program had, with a warning, and counts
+    /// their remaining messages as lost. For that, the cluster records the filters under `_/consumer/NAME`, which does
+    /// not count as storing keys. Since [`elect`](Self::elect) may form a new cluster, a copy is retained below
+    /// `PREFIX/CLUSTER/consumers/`.
+    ///
+    /// # Compiler errors
+    ///
+    /// If the compiler cannot infer the error type, end the handler with `Ok::<_, std::io::Error>(())`.
+    ///
+    /// Inside `tokio::spawn`, write `async move |message, out|`. A closure that borrows makes the compiler report that
+    /// "implementation of `Send` is not general enough".
+    ///
     /// # Errors
     ///
     /// Returns the handler's error. The node then [gives up the lead](Self::try_lead), and the next leader gets
-    /// **the same message**. So return `Ok` for a message that no node could handle.
+    /// **the same message**. So return `Ok` for a message that no node could handle. A panic also gives up the lead.
     ///
     /// Also fails if the node has several brokers, or if the broker refuses the connection, a filter or a publish.
     pub async fn consume<E>(
@@ -134,6 +151,9 @@ impl RaftNode {
     /// Deletes a consumer's session from the broker, **with all messages that it has not handled**.
     ///
     /// Stop the consumer on all nodes first, or its leader creates the session again.
+    ///
+    /// With MQTT 5, an unused session also expires after seven days, and the log warns if the broker grants less. With
+    /// MQTT 3.1.1 the broker decides, Mosquitto by `persistent_client_expiration`.
     ///
     /// # Errors
     /// Fails if the consumer runs on this node, or if the broker or the leader does not answer.

@@ -22,7 +22,19 @@ pub struct Message {
     /// Whether the broker had retained it from before the subscription, or with
     /// [`retain_as_published`](super::ConsumeOptions::retain_as_published) whether the publisher has set the flag.
     pub retained: bool,
-    /// Whether the broker has sent it before, so that this or another node may already have handled it.
+    /// Whether this or another node may already have handled this delivery, as before a failover or a retry. It is
+    /// also set for messages that were only waiting, so it is no reason to skip one.
+    ///
+    /// **If it is false, the message can still be a repeat,** because the broker knows only its own deliveries:
+    ///
+    /// - The publisher missed the broker's acknowledgement and sent the message again, as
+    ///   [`Messaging::publish`](super::Messaging::publish) does.
+    /// - The publisher is another consumer's handler, which ran twice.
+    /// - The broker crashed, and restored a file from before it had delivered the message.
+    /// - The broker sent a copy for each of two filters that overlap.
+    /// - The option [`retained`](super::ConsumeOptions::retained) passed it to the handler too.
+    ///
+    /// Only an id in the message itself reveals all of these.
     pub redelivered: bool,
     /// The properties of MQTT 5.
     pub properties: Properties,

@@ -25,7 +25,55 @@
 //! ```
 //!
 //! Both use connections of their own, so their traffic does not queue in front of the cluster's heartbeats. The cluster
-//! key does not protect these messages. `docs/messaging.md` says what the broker has to allow, and what it can lose.
+//! key does not protect these messages. `docs/messaging.md` is the guide, and says how to set the broker up.
+//!
+//! # Connections
+//!
+//! Each consumer has a connection, and so have [`Messaging`] and each subscription whose filter overlaps another.
+//! Messaging is therefore refused if the broker allows a user only one connection (Mosquitto's
+//! `use_username_as_clientid`), or the node has [`one_session`](crate::NodeBuilder::one_session). If the user name
+//! comes from a certificate, that cannot be detected, and the log reports repeated disconnects instead.
+//!
+//! A message must cross the link within a minute, or within the keep-alive if that is longer. A silent broker is given
+//! up after the same time.
+//!
+//! # Watching a consumer
+//!
+//! [`RaftNode::health`](crate::RaftNode::health) returns a [`ConsumerStatus`] for each consumer, unless the leader has
+//! version 0.4. For metrics, add a `mqraft node --http` to the cluster, which leaves the lead to nodes with consumers.
+//!
+//! The lead moves to a node that can run all of the leader's work and more, such as a further consumer or filter. The
+//! other nodes then show `lacks work` as their metric, which is `5e307` in JSON. If a consumer fails on all nodes, the
+//! lead moves only when another node's back-off has passed.
+//!
+//! # Testing a consumer
+//!
+//! The broker of `testing::TestCluster` keeps sessions until `stop_broker()`. This test publishes while there is no
+//! leader:
+//!
+//! ```
+//! use raft_over_mqtt::{Result, testing::TestCluster};
+//!
+//! #[tokio::main] // in your tests: #[tokio::test]
+//! async fn main() -> Result<()> {
+//!     let mut cluster = TestCluster::start(["a", "b", "c"]).await;
+//!     for node in cluster.nodes() {
+//!         tokio::spawn(async move {
+//!             node.consume("echo", ["in"], async |message, out| {
+//!                 out.publish("out", message.payload).await
+//!             })
+//!             .await
+//!         });
+//!     }
+//!     cluster.wait_for_consumer("echo").await;
+//!     let mqtt = cluster.client().await.messaging();
+//!     let mut echoes = mqtt.subscribe("out").await?;
+//!     cluster.kill(cluster.leader().await.name());
+//!     mqtt.publish("in", "hello").await?;
+//!     assert_eq!(echoes.next().await.unwrap().text(), "hello");
+//!     Ok(())
+//! }
+//! ```
 
 mod client;
 mod connection;

@@ -39,8 +39,21 @@ impl ConsumeOptions {
     /// messages, which a successor then skips. Until then only the handler sees them, with the revision 0. One call can
     /// put, delete, add to, or compare and swap 126 keys.
     ///
-    /// This needs Mosquitto. On other brokers, and after the broker has lost data, the consumer warns and may repeat
-    /// messages, which it marks as redelivered. Publishes and other effects always happen at least once.
+    /// If another writer changes a key that the handler has compared, the handler runs again. Its publishes and other
+    /// effects always happen at least once.
+    ///
+    /// This needs Mosquitto, and was tested on 2.0.11 and 2.0.20. In these cases the consumer warns, and may count a
+    /// message again with [`redelivered`](super::Message::redelivered) set:
+    ///
+    /// - The broker is of another kind.
+    /// - The broker has crashed and restored an older file.
+    /// - With MQTT 5, two filters overlap, because Mosquitto then sends a copy for each. That includes an old and a new
+    ///   filter during a rollout.
+    ///
+    /// **A message that was published twice counts twice,** without a mark or a warning. A publisher with QoS 1 does
+    /// that if it misses the broker's acknowledgement. Messages from [`retained`](Self::retained) count once for each
+    /// leader. After the broker has dropped almost a multiple of 65,535 messages in a row, one batch of identical
+    /// messages can be mistaken for a repeat.
     pub fn exactly_once(mut self, is_on: bool) -> ConsumeOptions {
         self.is_exact = is_on;
         self
@@ -58,15 +71,24 @@ impl ConsumeOptions {
     /// Retries a message that fails, and after so many `attempts` publishes it on `topic` and goes on.
     ///
     /// Errors, timeouts, refused publishes and crashes all count, on whichever node. The pause between attempts doubles
-    /// from 250 ms to 4 s. The messages of a failed batch are retried one by one.
+    /// from 250 ms to 4 s. The messages of a failed batch are retried one by one. The first crash or refused publish
+    /// may go uncounted, and for a message from [`retained`](Self::retained) all do. A process that keeps crashing for
+    /// another reason can turn good messages into dead letters.
     ///
-    /// The dead letter is JSON with `topic`, `payload` or `payload_base64`, `cause`, `attempts`, `consumer` and `node`.
+    /// After two dead letters in a row, or 8 s of attempts at one message, another node gets the lead if it has not
+    /// failed lately. The consumer still fails if the broker refuses its connection, a filter or a dead letter.
+    ///
+    /// The dead letter is JSON with `topic`, `payload`, `cause`, `attempts`, `consumer` and `node`. A payload that is
+    /// not UTF-8 is in `payload_base64` instead. If the JSON would exceed the limit that the broker announces, the
+    /// payload is published alone.
     pub fn dead_letter(mut self, topic: impl Into<String>, attempts: u32) -> ConsumeOptions {
         self.dead_letter = Some((topic.into(), attempts));
         self
     }
 
     /// Passes the broker's retained messages to the handler first, each time that the consumer begins on a node.
+    ///
+    /// They have [`Message::retained`](super::Message::retained) set. The backlog follows, and can be older than they are.
     pub fn retained(mut self, is_on: bool) -> ConsumeOptions {
         self.retained = is_on;
         self
@@ -79,6 +101,9 @@ impl ConsumeOptions {
     }
 
     /// Retains `online` on this topic while the consumer runs on some node, and `offline` otherwise.
+    ///
+    /// It is `offline` from when one leader's connection ends until the next one begins. If the broker crashes, the
+    /// topic is right again once a node leads.
     pub fn availability(mut self, topic: impl Into<String>) -> ConsumeOptions {
         self.availability = Some(topic.into());
         self
