@@ -562,7 +562,7 @@ impl Trouble {
                 format!(
                     "the cluster knows {name} with another data directory: this node joins in its place"
                 ),
-                "If no disk was replaced, the data directory is lost at each boot: put the directory on a persistent disk or volume",
+                "If you have not replaced the disk or changed the data directory, it may be lost at each boot: put it on a persistent disk or volume",
             ),
             Trouble::NoQuorum {
                 voters,

@@ -9,7 +9,8 @@ use testsize::sample;
 use super::auto::voters;
 use super::fleet::{Fleet, NAMES, SECOND};
 use super::world::name;
-use crate::replica::Input;
+use crate::Trouble;
+use crate::replica::{Event, Input};
 
 #[test]
 fn the_last_of_three_leads_and_the_others_may_come_back() {
@@ -26,6 +27,24 @@ fn the_last_of_three_leads_and_the_others_may_come_back() {
             assert_eq!(voters(&fleet.world, last).len(), 2 * back - 1);
             assert_eq!(fleet.run(30), 0, "it has come to rest");
         }
+    }
+}
+
+#[test]
+fn a_node_that_has_emptied_its_own_directory_does_not_warn_of_a_lost_disk() {
+    let mut fleet = Fleet::of(&["a", "b", "c"]);
+    ["a", "b"].iter().for_each(|who| fleet.world.kill(who));
+    assert_eq!(fleet.run(12), 1, "c has created a new cluster");
+    // The old cluster has its majority again, and still lists the former c.
+    fleet.world.kill("c");
+    ["a", "b"].iter().for_each(|who| fleet.world.restart(who));
+    fleet.run(3);
+    fleet.world.restart("c");
+    assert!(fleet.run(45) > 0, "one cluster has joined the other");
+    assert_eq!(voters(&fleet.world, "c"), ["a", "b", "c"]);
+    for node in fleet.world.nodes.values() {
+        let warns = |event: &Event| matches!(event, Event::Trouble(Trouble::NewDisk { .. }));
+        assert!(!node.events.iter().any(warns), "{:?}", node.events);
     }
 }
 

@@ -51,6 +51,8 @@ pub(crate) struct Duplicates {
     pub(crate) leaderless_since: Option<Time>,
     reported_wiped: bool,
     pub(crate) started_empty: bool,
+    /// This node replaces another in the same process, which has emptied the data directory for it.
+    pub(super) has_predecessor: bool,
 }
 
 /// The decision between two processes with one node id.
@@ -213,13 +215,14 @@ impl Replica {
         is_there.then(|| Trouble::Wiped { name: name.clone() })
     }
 
-    /// A lost disk under `--auto`, which mends it. Storage that forgets at each boot shows only so, whatever its kind.
+    /// Detects a lost data directory under `--auto`. The cluster repairs that by itself, so this warning is the only
+    /// sign of a disk that loses its data at each boot.
     fn new_disk(&self) -> Option<Trouble> {
         let raft = self.raft.as_ref().filter(|_| {
             self.lobby.is_auto() && self.duplicates.started_empty && !self.storage.is_ephemeral()
         })?;
-        if self.set_aside.is_some() {
-            return None; // The node has emptied its directory itself, and the disk has kept the snapshot.
+        if self.duplicates.has_predecessor || self.set_aside.is_some() {
+            return None; // The node has emptied its directory itself.
         }
         let (configuration, name) = (raft.configuration(), &self.endpoint.name);
         let is_namesake = |key| key != raft.me() && configuration.name(key) == Some(name.as_str());

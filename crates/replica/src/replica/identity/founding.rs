@@ -18,6 +18,7 @@ use crate::replica::Replica;
 /// What a node passes on to the one that replaces it in the same process, after its cluster has ended.
 #[derive(Clone, Debug, Default)]
 pub struct Bequest {
+    has_predecessor: bool,
     known: Told,
     has_lost_majority: bool,
     /// On a clock that starts with the bequest.
@@ -43,6 +44,7 @@ impl Replica {
             false => Told::default(),
         };
         Bequest {
+            has_predecessor: true,
             known,
             promise: Some(self.backing.promise.shifted(self.now, Time(0))),
             has_lost_majority: *successor == self.endpoint.name,
@@ -55,6 +57,7 @@ impl Replica {
         self.split_brain
             .on_told(bequest.known.revision, bequest.known.term);
         self.lobby.evidence.on_disk = bequest.keys_on_disk;
+        self.duplicates.has_predecessor = bequest.has_predecessor;
         if let Some(promise) = bequest.promise {
             self.backing.promise = promise.shifted(Time(0), self.now);
         }
