@@ -52,6 +52,34 @@ fn who_hands_over_stays_to_vote() {
 }
 
 #[test]
+fn only_a_successor_that_crashes_makes_a_stopping_leader_warn() {
+    for case in ["leader first", "leader last", "successor crashes"] {
+        let mut world = World::of("raft", "plant", &ABC, KeyRing::insecure());
+        world.run(Duration::from_secs(3));
+        let old = world.leader().unwrap();
+        let others: Vec<_> = ABC.into_iter().filter(|it| *it != old.as_str()).collect();
+        if case != "leader last" {
+            world.step(&old, vec![Input::Leave]);
+        }
+        let crashes = case == "successor crashes";
+        if crashes {
+            world.kill(others[0]);
+        } else {
+            for other in others {
+                world.step(&name(other), vec![Input::Leave]);
+            }
+        }
+        world.run(STEP);
+        world.step(&old, vec![Input::Leave, Input::Relinquished]);
+        time_until(&mut world, |world| world.nodes[&old].replica.has_stopped());
+        let events = &world.nodes[&old].events;
+        let warns =
+            |event: &Event| matches!(event, Event::TransferFailed { .. } | Event::NoSuccessor);
+        assert_eq!(events.iter().any(warns), crashes, "{case}: {events:?}");
+    }
+}
+
+#[test]
 fn work_may_finish_during_a_hand_over_but_never_beside_the_successor() {
     for ending in ["finished", "too slow", "cut off"] {
         let mut world = World::of("raft", "plant", &ABC, KeyRing::insecure());

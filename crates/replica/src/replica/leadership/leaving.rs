@@ -45,12 +45,19 @@ impl Replica {
             Some(to) => self.hand_over(to, TransferReason::ShutDown),
             None if self.passes_vote_on() => {}
             None => {
-                if self.voters().len() > 1 {
+                let stays =
+                    |key: &NodeKey| *key != self.endpoint.key && !self.was_told_to_stop(*key);
+                if self.voters().keys().any(stays) {
                     self.event(Event::NoSuccessor);
                 }
                 self.shut_down();
             }
         }
+    }
+
+    /// Whether another node has shut down in an orderly way, or is doing so.
+    pub(super) fn was_told_to_stop(&self, key: NodeKey) -> bool {
+        self.presence.was_stopped(&self.called(key), key) || self.is_stopping(key)
     }
 
     /// Whether another voter answers, but has to catch up or to commit a change of the configuration first. The

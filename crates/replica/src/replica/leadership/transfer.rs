@@ -115,9 +115,10 @@ impl Replica {
         }
     }
 
-    /// Reports that this node goes on as leader, if the transfer was reported to have begun.
+    /// Reports a failed transfer, if its start was reported. Nothing has failed if both nodes were told to stop.
     pub(super) fn report_failed_transfer(&mut self, to: NodeKey) {
-        if std::mem::take(&mut self.transfers.is_reported) {
+        let both_stop = self.leaving.is_some() && self.was_told_to_stop(to);
+        if std::mem::take(&mut self.transfers.is_reported) && !both_stop {
             let to = self.called(to);
             self.event(Event::TransferFailed { to });
         }
