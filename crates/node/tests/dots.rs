@@ -2,7 +2,7 @@
 //! do not.
 
 use mqtt::{Event, Qos};
-use raft_over_mqtt::Remote;
+use raft_over_mqtt::Client;
 use testkit::{Broker, Nats, RabbitMq, Text, nats_or_skip, rabbitmq_or_skip, require};
 use tokio::time::timeout;
 
@@ -33,10 +33,10 @@ async fn works(url: &str, status: &'static str, key: &'static str) {
         node.cluster("plant.a").mirror([""])
     })
     .await;
-    let remote = Remote::connect(mqtt(url), "raft", "plant.a", None, SOON);
-    let mut remote = remote.await.expect("a session");
-    remote.put("a.b c", "1").await.expect("a leader");
-    let statuses = remote.statuses(SOON).await.expect("a session");
+    let client = Client::connect(mqtt(url), "raft", "plant.a", None, SOON);
+    let client = client.await.expect("a session");
+    client.kv().put("a.b c", "1").await.expect("a leader");
+    let statuses = client.statuses(SOON).await.expect("a session");
     let names: Vec<_> = statuses.iter().map(|status| &*status.node).collect();
     assert_eq!(names, NAMES);
     assert_eq!(hear(url, key).await, "1");

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use raft_over_mqtt::{Client, KeyEvent, KeyRange, Kv, NodeBuilder, RaftNode, Remote};
+use raft_over_mqtt::{Client, KeyEvent, KeyRange, Kv, NodeBuilder, RaftNode};
 use testkit::{Broker, SlowPath, TempDir, require_mosquitto, wait_for_answer};
 use tokio::task::JoinSet;
 
@@ -87,8 +87,8 @@ async fn works(url: &str) {
     let new = node(url, &dir, "gw-4").start().await;
     let new = new.expect("the node starts");
     catches_up(&new, "meanwhile/large", &largest).await;
-    let remote = Remote::connect(mqtt(url), "raft", "plant-a", None, SOON);
-    let mut remote = soon(remote).await.expect("a session");
+    let client = Client::connect(mqtt(url), "raft", "plant-a", None, SOON);
+    let client = soon(client).await.expect("a session");
     // A hang-up can start an election, so only a snapshot within one term shows that a follower is preferred.
     let saves_within_a_term = async || {
         let (term, leader) = (new.term(), new.leader());
@@ -96,7 +96,7 @@ async fn works(url: &str) {
         if leader.is_none() || !nodes.iter().all(agrees) {
             return false;
         }
-        let saved = remote.save_snapshot(None, false).await.expect("saved");
+        let saved = client.save_snapshot(None, false).await.expect("saved");
         assert!(saved.to_bytes().len() > 300_000);
         let is_same_term = nodes.iter().all(agrees);
         if is_same_term {

@@ -77,9 +77,9 @@ impl Setup {
     /// The leader's number and status.
     pub(crate) fn leader(&self) -> (usize, NodeStatus) {
         let status = self.runtime.block_on(async {
-            let mut remote = self.nodes.remote(Nodes::PATIENCE).await;
-            let leading = remote.leading(Nodes::PATIENCE).await.expect("a broker");
-            remote.close().await;
+            let client = self.nodes.client().await;
+            let leading = client.leading(Nodes::PATIENCE).await.expect("a broker");
+            client.close().await;
             leading.expect("a leader")
         });
         let at = self

@@ -46,11 +46,11 @@ pub(crate) fn print(dir: &Path, cuts: usize) {
     nodes.start_all();
     let heard = listen(SocketAddr::from((Ipv4Addr::LOCALHOST, mosquitto.port())));
     let runtime = testkit::runtime();
-    let mut client = runtime.block_on(nodes.remote(Nodes::PATIENCE));
+    let client = runtime.block_on(nodes.client());
 
-    let mut put = || {
+    let put = || {
         runtime
-            .block_on(client.put("door", "open"))
+            .block_on(client.kv().put("door", "open"))
             .expect("a commit")
     };
     let mut samples = Vec::new();

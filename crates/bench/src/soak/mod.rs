@@ -182,9 +182,9 @@ impl Soak {
     fn await_return(&self, id: &str, committed: u64) {
         let setup = &self.setup;
         let back = async {
-            let mut remote = setup.nodes.remote(Nodes::PATIENCE).await;
+            let client = setup.nodes.client().await;
             loop {
-                let status = remote.status_of(id, SAMPLE).await.expect("a broker");
+                let status = client.status_of(id, SAMPLE).await.expect("a broker");
                 let is_back = status.is_some_and(|status| {
                     status.leader.is_some() && status.applied_index >= committed
                 });

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::process::Stdio;
 use std::time::Duration;
 
-use raft_over_mqtt::{ClusterKey, Mqtt, Remote};
+use raft_over_mqtt::{Client, ClusterKey, Mqtt};
 use testkit::Nodes;
 use tokio::process::Command;
 use tokio::sync::oneshot;
@@ -108,12 +108,12 @@ impl Way {
 
     async fn ask(&self, key: String, writes: bool) -> raft_over_mqtt::Result<()> {
         let (mqtt, keys) = (self.mqtt.clone(), self.key.clone());
-        let mut remote = Remote::connect(mqtt, "raft", Nodes::CLUSTER, keys, TIMEOUT).await?;
+        let client = Client::connect(mqtt, "raft", Nodes::CLUSTER, keys, TIMEOUT).await?;
         match writes {
-            true => drop(remote.put(key, "here").await?),
-            false => drop(remote.get(key).await?),
+            true => drop(client.kv().put(key, "here").await?),
+            false => drop(client.kv().read(key).await?),
         }
-        remote.close().await;
+        client.close().await;
         Ok(())
     }
 }

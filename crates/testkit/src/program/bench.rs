@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use raft_over_mqtt::{Client, Mqtt, Remote};
+use raft_over_mqtt::{Client, Mqtt};
 use serde_json::Value;
 
 use super::process::{Process, clean_command, todays_program};
@@ -209,18 +209,6 @@ impl AsRef<Path> for Bench {
     fn as_ref(&self) -> &Path {
         self.dir.path()
     }
-}
-
-/// Connects to the cluster that [`Bench::insecure`] names, for one request at a time.
-pub async fn remote(url: &str) -> Remote {
-    let remote = Remote::connect(
-        Mqtt::new(url).expect("a URL"),
-        "raft",
-        "default",
-        None,
-        PATIENCE,
-    );
-    remote.await.expect("a broker")
 }
 
 /// Connects to the cluster that [`Bench::insecure`] names.

@@ -16,7 +16,7 @@ pub mod terminal;
 mod usage;
 pub mod writer;
 
-pub use bench::{Answer, Bench, VOTERS, client, remote};
+pub use bench::{Answer, Bench, VOTERS, client};
 pub use browser::Browser;
 pub use nodes::{Node, Nodes, Report, Status};
 pub use process::{

@@ -6,7 +6,7 @@ use std::process::Stdio;
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
-use raft_over_mqtt::{Client, ClusterKey, Mqtt, Remote};
+use raft_over_mqtt::{Client, ClusterKey, Mqtt};
 use serde::Deserialize;
 
 use super::process::{Process, clean_command, todays_program};
@@ -117,20 +117,18 @@ impl Nodes {
         self.dir.join("cluster.key")
     }
 
-    /// Connects a client that sends one request at a time. The future borrows nothing.
-    pub fn remote(&self, timeout: Duration) -> impl Future<Output = Remote> + use<> {
+    /// Connects a client with this request timeout. The future borrows nothing.
+    pub fn client_with_timeout(&self, timeout: Duration) -> impl Future<Output = Client> + use<> {
         let (mqtt, key) = (self.mqtt.clone(), self.key.clone());
         async move {
-            let remote = Remote::connect(mqtt, "raft", Nodes::CLUSTER, key, timeout);
-            remote.await.expect("a broker")
+            let client = Client::connect(mqtt, "raft", Nodes::CLUSTER, key, timeout);
+            client.await.expect("a broker")
         }
     }
 
     /// Connects a client.
     pub async fn client(&self) -> Client {
-        let (mqtt, key) = (self.mqtt.clone(), self.key.clone());
-        let client = Client::connect(mqtt, "raft", Nodes::CLUSTER, key, Nodes::PATIENCE);
-        client.await.expect("a broker")
+        self.client_with_timeout(Nodes::PATIENCE).await
     }
 
     /// The resources of each node; all must run.

@@ -7,7 +7,7 @@ use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use raft_over_mqtt::{KeyFile, KeyRing, Mqtt, Remote};
+use raft_over_mqtt::{Client, KeyFile, KeyRing, Mqtt};
 
 use super::Bench;
 use crate::{PATIENCE, runtime};
@@ -50,17 +50,17 @@ impl Writer {
         let slowest = Arc::clone(&longest);
         let (written, stopped) = (Arc::clone(&acknowledged), Arc::clone(&stop));
         let write = async move || {
-            let connected = Remote::connect(mqtt, "raft", "default", ring, PATIENCE).await;
-            let mut remote = connected.expect("a broker");
+            let connected = Client::connect(mqtt, "raft", "default", ring, PATIENCE).await;
+            let client = connected.expect("a broker");
             for n in first.. {
                 if stopped.load(Ordering::Relaxed) {
                     break;
                 }
                 if let Ok(keys) = new_keys.try_recv() {
-                    remote.set_keys(keys).expect("keys");
+                    client.set_keys(keys).await.expect("keys");
                 }
                 let begun = Instant::now();
-                let put = remote.put(key(n), value(n)).await;
+                let put = client.kv().put(key(n), value(n)).await;
                 let took = begun.elapsed().as_micros() as u64;
                 put.unwrap_or_else(|error| panic!("write {n} failed: {error}"));
                 slowest.fetch_max(took, Ordering::Relaxed);
@@ -69,7 +69,7 @@ impl Writer {
                     tokio::time::sleep(SAMPLE_PACE).await;
                 }
             }
-            remote.close().await;
+            client.close().await;
         };
         let thread = std::thread::spawn(move || runtime().block_on(write()));
         Writer {
@@ -132,9 +132,9 @@ pub fn value(n: u64) -> Vec<u8> {
 #[track_caller]
 pub fn assert_holds(bench: &Bench, keys: std::ops::Range<u64>) {
     runtime().block_on(async {
-        let mut remote = super::remote(&bench.url()).await;
+        let client = super::client(&bench.url()).await;
         for n in keys {
-            let reading = remote.get(key(n)).await.expect("an answer");
+            let reading = client.kv().read(key(n)).await.expect("an answer");
             let held = reading.value.map(|value| value.0.to_vec());
             assert_eq!(held, Some(value(n)), "{}", key(n));
         }

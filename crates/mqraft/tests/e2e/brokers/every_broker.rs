@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use raft_over_mqtt::Remote;
+use raft_over_mqtt::Client;
 use serde_json::Value;
 use testkit::{
     Bench, Broker, Nats, PATIENCE, PlainClient, Process, RabbitMq, SlowPath, Text, VOTERS,
@@ -164,15 +164,15 @@ fn values(client: usize) -> impl Iterator<Item = (String, Vec<u8>)> {
 }
 
 /// Each client in a thread and session of its own.
-fn each_client(bench: &Bench, work: impl AsyncFn(usize, &mut Remote) + Sync) {
+fn each_client(bench: &Bench, work: impl AsyncFn(usize, &Client) + Sync) {
     std::thread::scope(|threads| {
-        for client in 0..CLIENTS {
+        for number in 0..CLIENTS {
             let work = &work;
             threads.spawn(move || {
                 runtime().block_on(async {
-                    let mut remote = testkit::remote(&bench.url()).await;
-                    work(client, &mut remote).await;
-                    remote.close().await;
+                    let client = testkit::client(&bench.url()).await;
+                    work(number, &client).await;
+                    client.close().await;
                 });
             });
         }
@@ -180,19 +180,19 @@ fn each_client(bench: &Bench, work: impl AsyncFn(usize, &mut Remote) + Sync) {
 }
 
 fn write(bench: &Bench) {
-    each_client(bench, async |client, remote| {
-        for (key, value) in values(client) {
+    each_client(bench, async |number, client| {
+        for (key, value) in values(number) {
             let length = value.len();
-            let put = remote.put(key.clone(), value).await;
+            let put = client.kv().put(key.clone(), value).await;
             put.unwrap_or_else(|error| panic!("{key}, {length} bytes: {error}"));
         }
     });
 }
 
 fn read(bench: &Bench) {
-    each_client(bench, async |client, remote| {
-        for (key, value) in values(client) {
-            let reading = remote.get(key.clone()).await.expect("an answer");
+    each_client(bench, async |number, client| {
+        for (key, value) in values(number) {
+            let reading = client.kv().read(key.clone()).await.expect("an answer");
             let held = reading.value.map(|value| value.0.to_vec());
             assert!(held == Some(value), "{key} has another value");
         }

@@ -137,15 +137,19 @@ fn fill(bench: &Bench, count: usize, keys: usize, bytes: usize) {
     const CLIENTS: usize = 32;
     let url = bench.url();
     runtime().block_on(async {
-        let write = |client: usize| {
+        let write = |first: usize| {
             let url = url.clone();
             async move {
-                let mut remote = testkit::remote(&url).await;
-                for n in (client..count).step_by(CLIENTS) {
+                let client = testkit::client(&url).await;
+                for n in (first..count).step_by(CLIENTS) {
                     let key = format!("fill-{bytes}-{}", n % keys);
-                    remote.put(key, vec![b'v'; bytes]).await.expect("written");
+                    client
+                        .kv()
+                        .put(key, vec![b'v'; bytes])
+                        .await
+                        .expect("written");
                 }
-                remote.close().await;
+                client.close().await;
             }
         };
         let clients: Vec<_> = (0..CLIENTS).map(|n| tokio::spawn(write(n))).collect();

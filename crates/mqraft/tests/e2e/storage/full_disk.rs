@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use raft_over_mqtt::{Error, Mqtt, Remote};
-use testkit::{Bench, Process, Text, remote, runtime, todays_program};
+use raft_over_mqtt::{Client, Error, Mqtt};
+use testkit::{Bench, Process, Text, client, runtime, todays_program};
 
 const SOON: Duration = Duration::from_secs(60);
 const VALUE: usize = 32 << 10;
@@ -27,13 +27,21 @@ fn a_full_disk_stops_the_node_and_loses_nothing() {
     disk.resize("size=200m");
     let _node = start_node(&bench);
     runtime().block_on(async {
-        let mut remote = remote(&bench.url()).await;
+        let client = client(&bench.url()).await;
         for number in 0..acknowledged {
-            let reading = remote.get(format!("key-{number}")).await.expect("a read");
+            let reading = client
+                .kv()
+                .read(format!("key-{number}"))
+                .await
+                .expect("a read");
             let length = reading.value.map(|value| value.0.len());
             assert_eq!(length, Some(VALUE), "key-{number} was acknowledged");
         }
-        remote.put("after", "all").await.expect("and life goes on");
+        client
+            .kv()
+            .put("after", "all")
+            .await
+            .expect("and life goes on");
     });
 }
 
@@ -77,10 +85,13 @@ fn a_restore_without_room_can_be_tried_again() {
     };
     let _node = bench.lone_voter();
     runtime().block_on(async {
-        let mut remote = remote(&bench.url()).await;
+        let client = client(&bench.url()).await;
         for number in 0..100 {
-            let put = remote.put(format!("key-{number}"), vec![b'x'; VALUE]);
-            put.await.expect("a write");
+            client
+                .kv()
+                .put(format!("key-{number}"), vec![b'x'; VALUE])
+                .await
+                .expect("a write");
         }
     });
     bench.ask_ok("snapshot save saved");
@@ -130,10 +141,14 @@ fn start_node(bench: &Bench) -> Process {
 async fn fill(bench: &Bench) -> usize {
     // The first put waits for the cluster to form; the one that fails need not wait long.
     let mqtt = Mqtt::new(&bench.url()).expect("a URL");
-    let remote = Remote::connect(mqtt, "raft", "default", None, Duration::from_secs(10));
-    let mut remote = remote.await.expect("a session");
+    let client = Client::connect(mqtt, "raft", "default", None, Duration::from_secs(10));
+    let client = client.await.expect("a session");
     for number in 0.. {
-        match remote.put(format!("key-{number}"), vec![b'x'; VALUE]).await {
+        match client
+            .kv()
+            .put(format!("key-{number}"), vec![b'x'; VALUE])
+            .await
+        {
             Ok(_) => {}
             Err(Error::Unknown(_)) => return number,
             Err(error) => panic!("{error}"),

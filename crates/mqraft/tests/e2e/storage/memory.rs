@@ -7,12 +7,12 @@ fn come_and_go(bench: &Bench, clients: usize) {
     let url = bench.url();
     runtime().block_on(async {
         for n in 0..clients {
-            let mut remote = testkit::remote(&url).await;
+            let client = testkit::client(&url).await;
             match n % 2 {
-                0 => drop(remote.get("door").await.expect("an answer")),
-                _ => drop(remote.put("door", "open").await.expect("an answer")),
+                0 => drop(client.kv().read("door").await.expect("an answer")),
+                _ => drop(client.kv().put("door", "open").await.expect("an answer")),
             }
-            remote.close().await;
+            client.close().await;
         }
     });
 }

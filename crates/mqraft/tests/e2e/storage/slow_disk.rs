@@ -44,16 +44,20 @@ fn no_write_waits_until_a_state_is_saved() {
 
 /// Puts one value after the other, and tells how long the slowest took.
 async fn fill(bench: &Bench) -> Duration {
-    let mut remote = testkit::remote(&bench.url()).await;
-    remote
+    let client = testkit::client(&bench.url()).await;
+    client
+        .kv()
         .put("first", "the cluster is formed")
         .await
         .expect("done");
     let mut longest = Duration::ZERO;
     for number in 0..sized(SAMPLE_VALUES, VALUES) {
         let begun = Instant::now();
-        let put = remote.put(format!("key-{number}"), vec![b'x'; VALUE]);
-        put.await.expect("done");
+        client
+            .kv()
+            .put(format!("key-{number}"), vec![b'x'; VALUE])
+            .await
+            .expect("done");
         longest = longest.max(begun.elapsed());
     }
     longest

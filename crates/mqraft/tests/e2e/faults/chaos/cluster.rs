@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use raft_over_mqtt::{NodeStatus, Remote};
+use raft_over_mqtt::{Client, NodeStatus};
 use rustix::process::Signal;
 use testkit::{Broker, Certificates, Nodes, PATIENCE, Rng, TempDir, runtime, wait_for};
 
@@ -150,15 +150,15 @@ impl Cluster {
 
     pub(crate) fn statuses(&self) -> Vec<NodeStatus> {
         let wait = Duration::from_millis(500);
-        self.ask(async |remote| remote.statuses(wait).await.expect("a session"))
+        self.ask(async |client| client.statuses(wait).await.expect("a session"))
     }
 
     /// The values of `keys`, read linearizably.
     pub(crate) fn read(&self, keys: &[String]) -> Vec<Option<Vec<u8>>> {
-        self.ask(async |remote| {
+        self.ask(async |client| {
             let mut values = Vec::new();
             for key in keys {
-                let reading = remote.get(key.clone()).await.expect("a read");
+                let reading = client.kv().read(key.clone()).await.expect("a read");
                 values.push(reading.value.map(|value| value.0.to_vec()));
             }
             values
@@ -166,11 +166,11 @@ impl Cluster {
     }
 
     /// Sends requests in a session of their own.
-    pub(crate) fn ask<T>(&self, requests: impl AsyncFnOnce(&mut Remote) -> T) -> T {
+    pub(crate) fn ask<T>(&self, requests: impl AsyncFnOnce(&Client) -> T) -> T {
         runtime().block_on(async {
-            let mut remote = self.nodes.remote(PATIENCE).await;
-            let answer = requests(&mut remote).await;
-            remote.close().await;
+            let client = self.nodes.client_with_timeout(PATIENCE).await;
+            let answer = requests(&client).await;
+            client.close().await;
             answer
         })
     }

@@ -14,7 +14,7 @@ const LONG: Duration = Duration::from_secs(5);
 fn a_voter_wiped_later_never_votes() {
     let mut cluster = Cluster::start(3, Transport::Plain);
     cluster.check(cluster.wait_for_leader(), "no first leader");
-    cluster.ask(async |remote| remote.put("door", "open").await.expect("a write"));
+    cluster.ask(async |client| client.kv().put("door", "open").await.expect("a write"));
     let follower = usize::from(cluster.leader() == Some(0));
     cluster.wipe(follower);
     wiped_node_never_votes(&mut cluster, follower);

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use raft_over_mqtt::{Error, Remote};
+use raft_over_mqtt::{Client, Error};
 
 use super::cluster::Cluster;
 
@@ -39,8 +39,8 @@ impl Writers {
                     stop: Arc::clone(&stop),
                     progress: Arc::clone(&acknowledged),
                 };
-                let remote = cluster.nodes.remote(PATIENCE);
-                let write = async move { writer.write(remote.await).await };
+                let client = cluster.nodes.client_with_timeout(PATIENCE);
+                let write = async move { writer.write(client.await).await };
                 std::thread::spawn(move || testkit::runtime().block_on(write))
             })
             .collect();
@@ -109,7 +109,7 @@ struct Writer {
 }
 
 impl Writer {
-    async fn write(self, mut remote: Remote) -> Written {
+    async fn write(self, client: Client) -> Written {
         let mut written = Written::default();
         let counter = format!("counter-{}", self.number);
         let (mut increments, mut unknown_increments) = (0, 0);
@@ -117,7 +117,7 @@ impl Writer {
         while !self.stop.load(Ordering::Relaxed) {
             n += 1;
             if n.is_multiple_of(8) {
-                match increment(&mut remote, &counter).await {
+                match increment(&client, &counter).await {
                     Ok(true) => increments += 1,
                     Ok(false) => {}
                     Err(Error::Unknown(_)) => unknown_increments += 1,
@@ -127,7 +127,7 @@ impl Writer {
                 continue;
             }
             let key = format!("writer-{}-{n}", self.number);
-            match remote.put(key.clone(), key.clone()).await {
+            match client.kv().put(key.clone(), key.clone()).await {
                 Ok(_) => {
                     written.acknowledged.push(key);
                     self.progress.fetch_add(1, Ordering::Relaxed);
@@ -138,7 +138,7 @@ impl Writer {
                 Err(error) => panic!("{error}"),
             }
         }
-        remote.close().await;
+        client.close().await;
         written
             .counters
             .push((counter, increments, unknown_increments));
@@ -147,13 +147,19 @@ impl Writer {
 }
 
 /// Adds one; false if another client was faster, which none is.
-async fn increment(remote: &mut Remote, key: &str) -> Result<bool, Error> {
-    let held = remote.get(key.to_owned()).await?.value.map(|value| value.0);
+async fn increment(client: &Client, key: &str) -> Result<bool, Error> {
+    let held = client
+        .kv()
+        .read(key.to_owned())
+        .await?
+        .value
+        .map(|value| value.0);
     let text = held
         .as_deref()
         .map(|bytes| String::from_utf8_lossy(bytes).into_owned());
     let next = text.and_then(|text| text.parse::<u64>().ok()).unwrap_or(0) + 1;
-    let written = remote
+    let written = client
+        .kv()
         .compare_and_swap(key.to_owned(), held, Some(next.to_string().into()))
         .await?;
     Ok(written.applied)
