@@ -11,11 +11,12 @@ use tokio::sync::mpsc::UnboundedSender;
 /// The code under test: while its node leads, it keeps reporting that node's name.
 pub fn spawn_poller(node: &RaftNode, reports: UnboundedSender<String>) {
     let name = node.name().to_owned();
-    node.spawn_lead(async move |_| {
+    tokio::spawn(node.try_lead(async move |_| {
         while reports.send(name.clone()).is_ok() {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
-    });
+        raft_over_mqtt::Result::Ok(())
+    }));
 }
 
 #[tokio::test]

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 /// A function of the library by file, and what it is called in JavaScript; or `-` and why it is not there. Python has the
 /// same names in its own spelling.
 const FUNCTIONS: &str = "
+builder.rs    elect               elect
 builder.rs    initialize          RaftNode
 builder.rs    prefix              prefix
 builder.rs    cluster             cluster
@@ -101,7 +102,6 @@ leadership.rs is_stop_requested   signal
 leadership.rs stop_requested      signal
 leadership.rs lost                signal
 leadership.rs leadership          leadership
-elect.rs      elect               elect
 elect.rs      replicas            replicas
 elect.rs      single_broker       singleBroker
 elect.rs      ephemeral           ephemeral

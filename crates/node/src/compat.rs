@@ -2,6 +2,8 @@
 //!
 //! This list is frozen. A new name belongs in a documented module, or in `__private`.
 
+#[allow(deprecated, reason = "released programs still import it")]
+pub use crate::client::remote::Remote;
 #[cfg(all(unix, feature = "sync-dir"))]
 pub use crate::service::files::{
     ExcludePattern, Pause, Program, StoredFile, StoredFileKind, StoredFiles, SyncSettings,
@@ -9,7 +11,6 @@ pub use crate::service::files::{
 };
 pub use crate::{
     brokers::topic_watch::{Heard, TopicWatch},
-    client::remote::Remote,
     clock::{nap, now, sleep_until},
     doctor::probe::{Probe, Probed},
     error::KeyFileError,

@@ -28,15 +28,17 @@
 //! }
 //! ```
 //!
-//! A broker on another machine also needs a [cluster key](NodeBuilder::cluster_key).
+//! A broker on another machine also needs a [cluster key](NodeBuilder::cluster_key), and a clustered or bridged one needs
+//! [`replicas`](NodeBuilder::replicas).
+//!
+#![doc = include_str!("handle/exclusive_work.md")]
 //!
 //! # Where to go next
 //!
 //! | To | See |
 //! |---|---|
-//! | run work on the leader only | [`RaftNode::try_lead`] |
 //! | connect with TLS, a password or a cluster key | [`Mqtt`], [`NodeBuilder`], [`config`] |
-//! | publish, subscribe, or handle messages without losing any in a failover | [`messaging`] |
+//! | publish and subscribe | [`messaging`] |
 //! | see which nodes are online | [`presence`] |
 //! | store and watch keys | [`kv`] |
 //! | replicate your own data type | [`state_machine`] |
@@ -44,7 +46,6 @@
 //! | use the cluster from a process that is not a node | [`Client`] |
 //! | do without async | [`blocking`] |
 //! | test what your program does when nodes fail | `testing` |
-//! | fail over by priority and health, as `mqraft run` does | [`service`] |
 //! | change members, back up, or read metrics | [`admin`] |
 //!
 //! # Cargo features
@@ -65,6 +66,13 @@
         reason = "clients through a node and synced directories need Unix"
     )
 )]
+
+// The API reference lists a type's methods in the order of their modules. The blank lines keep rustfmt from sorting these.
+mod handle;
+mod runtime;
+mod state;
+
+mod recipes;
 
 #[doc(hidden)]
 pub mod __private;
@@ -91,17 +99,13 @@ mod cluster;
 mod compat;
 mod direct;
 mod files;
-mod handle;
 mod integrations;
 mod json_api;
 #[cfg(unix)]
 mod local_socket;
 mod log;
 mod metrics;
-mod recipes;
-mod runtime;
 mod settings;
-mod state;
 mod sys;
 mod terms;
 mod timeout;
@@ -142,7 +146,7 @@ pub fn generate_cluster_key() -> Result<ClusterKey> {
 struct LibraryPage;
 
 /// Runs the code blocks of the messaging guide as doctests.
-#[cfg(all(doctest, feature = "testing"))]
+#[cfg(all(doctest, unix))]
 #[doc = include_str!("../../../docs/messaging.md")]
 struct MessagingPage;
 

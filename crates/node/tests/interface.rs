@@ -279,6 +279,7 @@ async fn presence_has_typed_roles() {
 }
 
 #[tokio::test]
+#[expect(deprecated, reason = "this tests `spawn_lead`")]
 async fn spawned_work_may_borrow_from_what_it_has_captured() {
     async fn store(node: &RaftNode, token: &str) -> raft_over_mqtt::Result<()> {
         node.put_str("token", token).await.map(drop)
@@ -297,4 +298,23 @@ async fn spawned_work_may_borrow_from_what_it_has_captured() {
         node.get_str("token").await.expect("a leader"),
         Some(token.expect("stored"))
     );
+}
+
+#[tokio::test]
+#[expect(deprecated, reason = "this tests `Remote`")]
+async fn a_remote_still_reads_writes_and_asks_nodes() {
+    let cluster = TestCluster::start(["a"]).await;
+    cluster.leader().await;
+    let remote =
+        raft_over_mqtt::Remote::connect(mqtt(cluster.url()), "raft", "default", None, SOON);
+    let mut remote = remote.await.expect("a session");
+    remote.put("door", "open").await.expect("a leader");
+    let swap = remote.compare_and_swap("door", Some("open".into()), Some("shut".into()));
+    assert!(swap.await.expect("a leader").applied);
+    let reading = remote.get("door").await.expect("a leader");
+    assert_eq!(reading.value.expect("a value").0, "shut");
+    let status = remote.status_of("a", SOON).await.expect("a session");
+    assert!(status.is_some());
+    remote.save_snapshot(None, false).await.expect("saved");
+    remote.close().await;
 }

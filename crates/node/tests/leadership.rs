@@ -169,6 +169,7 @@ fn who_does_not_let_go_costs_the_lease() {
 
 /// Work runs on one node at a time, is dropped when the claim is lost, and goes on elsewhere.
 #[test]
+#[expect(deprecated, reason = "this tests `while_leader`")]
 fn work_moves_with_the_lead() {
     run(async {
         let plant = Plant::start().await;

@@ -14,7 +14,7 @@ use crate::handle::leadership;
 use crate::handle::shared::lock;
 use crate::handle::worker::{Polling, Worker};
 
-/// The right to act as the only leader, which [`RaftNode::lead`](super::RaftNode::lead) passes to its work.
+/// The right to act as the only leader, which [`RaftNode::try_lead`](super::RaftNode::try_lead) passes to its work.
 pub struct Leadership<'a> {
     /// Times the work since its last check, and notices a panic. Dropped first, so that a failure is known before the
     /// leadership is released.

@@ -14,6 +14,7 @@ use crate::brokers::connection::Mqtt;
 use crate::error::{Error, Result};
 use crate::messaging::{self, ConsumeOptions, LastWill, Message, Properties, PublishOptions, Qos};
 
+/// # Messages and health
 impl RaftNode {
     /// Returns an MQTT client for your own messages, with this node's broker settings.
     pub fn messaging(&self) -> Messaging {

@@ -28,6 +28,7 @@ pub struct RaftNode {
     pub(super) driver: Arc<Driver>,
 }
 
+/// # Starting without async
 impl NodeBuilder {
     /// Starts the node on a thread of its own, for a program without async. See [`blocking`](crate::blocking).
     ///
@@ -39,6 +40,7 @@ impl NodeBuilder {
     }
 }
 
+/// # Leadership, presence and keys
 impl RaftNode {
     /// Calls `work` on this thread whenever the node becomes leader, until it returns or the node is shut down.
     ///
@@ -63,7 +65,7 @@ impl RaftNode {
         .unwrap_or(Ok(()))
     }
 
-    /// Like [`try_lead`](Self::try_lead), for work with any result. The node keeps the lead if the work succeeds.
+    /// Like [`try_lead`](Self::try_lead), for work that returns a value. The node keeps the lead if the work succeeds.
     ///
     /// # Errors
     /// Fails if the node stops before the work finishes.

@@ -37,6 +37,18 @@ const PING_TIMEOUT: Duration = Duration::from_secs(5);
 /// let mqtt = Mqtt::new("mqtt://10.0.0.1")?.and(Mqtt::new("mqtt://10.0.0.2")?);
 /// # Ok::<(), raft_over_mqtt::Error>(())
 /// ```
+///
+/// # Another TLS client in the same program
+///
+/// [Messaging](crate::messaging) needs no second client. This crate enables the `ring` provider of rustls, and crates such
+/// as rumqttc enable `aws-lc-rs`. With both enabled, **their** TLS clients panic when they connect. Choose a provider at
+/// the start of `main`:
+///
+/// ```ignore
+/// rumqttc::tokio_rustls::rustls::crypto::aws_lc_rs::default_provider().install_default().ok();
+/// ```
+///
+/// If you depend on `rustls` directly, the path starts at `rustls::`.
 #[derive(Clone, Debug)]
 pub struct Mqtt {
     /// At least one, but after [`Mqtt::without_nodes`].

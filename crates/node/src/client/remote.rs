@@ -1,5 +1,7 @@
 //! The first form of a [`Client`], which asks one thing at a time.
 
+#![allow(deprecated, reason = "this module implements the deprecated type")]
+
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
 use std::time::Duration;
@@ -13,19 +15,11 @@ use crate::client::{Client, replacing};
 use crate::error::Result;
 use crate::timeout::Timeout;
 
-/// A [`Client`] that makes one request at a time. It is kept for compatibility, so use [`Client`] in new code.
+/// A [`Client`] that makes one request at a time.
 ///
-/// ```no_run
-/// use std::time::Duration;
-/// use raft_over_mqtt::{Mqtt, Remote};
-///
-/// # async fn example() -> raft_over_mqtt::Result<()> {
-/// let mqtt = Mqtt::new("mqtt://127.0.0.1:1883")?;
-/// let mut remote = Remote::connect(mqtt, "raft", "plant-a", None, Duration::from_secs(5)).await?;
-/// remote.put("door", "open").await?;
-/// # Ok(())
-/// # }
-/// ```
+/// [`Client::connect`] takes the same arguments. The methods for keys are on [`Client::kv`], where `get` is called
+/// [`read`](crate::kv::Kv::read). With a [`Timeout::overall`], also call [`Client::with_one_deadline`].
+#[deprecated(since = "0.5.0", note = "use `Client`, and `Client::kv` for keys")]
 #[derive(Debug)]
 pub struct Remote {
     client: Client,

@@ -1,6 +1,6 @@
 //! A cluster's state outside of it: saved as a file, restored or recovered as a new cluster.
 //!
-//! Nothing here talks to a broker; [`crate::Remote::save_snapshot`] gets the state. Making a data
+//! Nothing here talks to a broker; [`crate::Client::save_snapshot`] gets the state. Making a data
 //! directory takes two writes, the log and then the record that makes it a formed cluster's: a node
 //! refuses a directory that has the one without the other.
 

@@ -1,10 +1,9 @@
-//! The settings for programs that only want a leader and presence.
+//! The options of [`RaftNode::elect`], and continuing without nodes that are missing.
 
 use std::time::Duration;
 
-use replica::{MAX_REPLICAS, Preset, Storage};
+use replica::{MAX_REPLICAS, Storage};
 
-use crate::brokers::connection::Mqtt;
 use crate::error::{Error, Result};
 use crate::handle::builder::NodeBuilder;
 use crate::handle::node::RaftNode;
@@ -17,76 +16,8 @@ const TAKE_OVER_TIMEOUTS: u32 = 3;
 /// How soon it repeats its order, on a fast link.
 const TAKE_OVER_RETRY: Duration = Duration::from_millis(500);
 
+/// # Continuing after a crash
 impl RaftNode {
-    /// Configures a node for leader election and presence. `broker` is a URL or an [`Mqtt`].
-    ///
-    /// Nodes with the same broker find each other, and the one with the lowest [metric](NodeBuilder::metric) leads. Any
-    /// number of them has a leader, down to the last one left. A node needs no list of voters and no data directory, and
-    /// needs a [cluster key](NodeBuilder::cluster_key) only if the broker is on another machine.
-    ///
-    /// ```no_run
-    /// use raft_over_mqtt::RaftNode;
-    ///
-    /// # async fn example() -> raft_over_mqtt::Result<()> {
-    /// let node = RaftNode::elect("mqtt://127.0.0.1", "gw-1")?.metric(10.0).start().await?;
-    /// node.try_lead(async |leadership| {
-    ///     println!("gw-1 leads, with fencing token {}", leadership.token());
-    ///     std::future::pending().await // your work
-    /// })
-    /// .await
-    /// # }
-    /// ```
-    ///
-    /// # What this mode trusts
-    ///
-    /// The broker must be a single process, neither clustered nor bridged, because it decides which nodes continue when
-    /// others are gone. On any other broker, set [`replicas`](NodeBuilder::replicas). The node warns once unless it can
-    /// see that the broker is a single process, or you [say so](NodeBuilder::single_broker).
-    ///
-    /// Once the program stores keys, nodes that are [shut down](RaftNode::shutdown) pass their votes on,
-    /// but crashes need a majority of the voters, or one of two that saw the other fail. A new node waits for those keys
-    /// if the broker, a peer or this machine's default directories show them. [`take_over`](RaftNode::take_over) ends
-    /// either wait.
-    ///
-    /// The first leader comes after about 5 s, because a leader that is cut off may work for that long. Give all nodes
-    /// the same [`failover`](NodeBuilder::failover) time, or none.
-    ///
-    /// # Defaults
-    ///
-    /// Later calls on the builder override these, but `voters` and `fence` are refused.
-    ///
-    /// - The node uses [`refound`](NodeBuilder::refound), and the broker as [`tiebreaker`](NodeBuilder::tiebreaker).
-    /// - The lead follows a metric that is better by a fifth or more within a second, unless the metric has swung that
-    ///   far eight times in a minute. Any other difference must last for 3.5 s.
-    /// - The data directory is below `$XDG_STATE_HOME/raft-over-mqtt` or `~/.local/state/raft-over-mqtt`, and its path
-    ///   depends on the broker's address, the cluster and the name. Set [`data_dir`](NodeBuilder::data_dir) if you store
-    ///   keys, so that they do not depend on that address.
-    ///
-    /// # Errors
-    ///
-    /// Returns an error if `broker` is not a valid URL.
-    pub fn elect<B>(broker: B, name: impl Into<String>) -> Result<NodeBuilder>
-    where
-        B: TryInto<Mqtt, Error: Into<Error>>,
-    {
-        let mqtt = broker.try_into().map_err(Into::into)?;
-        let Preset {
-            tiebreaker,
-            hand_over,
-            follows_clear_changes,
-        } = Preset::ELECT;
-        let node = RaftNode::initialize(mqtt, name)
-            .refound()
-            .tiebreaker(tiebreaker.to_string())
-            .hand_over(Some(hand_over))
-            .insecure();
-        Ok(NodeBuilder {
-            follows_clear_changes,
-            has_default_data_dir: true,
-            ..node
-        })
-    }
-
     /// Continues without the nodes that this one is waiting for, and returns once keys can be read again.
     ///
     /// Call this when you know that the missing nodes are off. It works for nodes of [`elect`](RaftNode::elect) and of a
@@ -95,12 +26,12 @@ impl RaftNode {
     /// **Writes that only the missing nodes have are lost, and a node without data starts an empty cluster.** When nodes
     /// of `elect` return to a cluster that has continued without them, they save their state as `set-aside-N.snapshot` in
     /// their data directories, and join it again. An empty cluster is separate from theirs: if it has stored keys by
-    /// then, one of the two yields, and an operator has to choose.
+    /// then, one of the two yields, possibly the new one, and an operator has to choose.
     ///
     /// # Errors
     ///
     /// [`Error::TimedOut`] if there is still no leader after three request timeouts, as when this node has no data and
-    /// a running one has. [`Error::NotYet`] while another cluster that takes precedence is online.
+    /// a running one has: call it on that node. [`Error::NotYet`] while another cluster that takes precedence is online.
     pub async fn take_over(&self) -> Result<()> {
         let limit = self.kv().timeout().saturating_mul(TAKE_OVER_TIMEOUTS);
         let (deadline, kv) = (
@@ -124,11 +55,29 @@ impl NodeBuilder {
     /// Makes [`RaftNode::elect`] safe on any broker, also a clustered or bridged one.
     ///
     /// `count` is the most processes that ever run at once, from 1 to 9, and must be the same on all nodes. A node leads
-    /// only while more than half that many back it, so one of three does not lead. A new process backs no leader for its
-    /// first 5 s. Nodes need neither disks nor stable names, and use no tiebreaker.
+    /// only while more than half that many back it, so one of three does not lead. Each process backs one leader at a
+    /// time, and a new one first waits out a lease, by default about 5 s. Nodes need neither disks nor stable names, and use
+    /// no tiebreaker.
     ///
     /// **A process must have ended before its replacement starts.** A frozen or terminating one still counts. Nodes warn
-    /// if they see more processes or another number, but cannot see across a partition.
+    /// if they see too few processes, too many or another number, but cannot see across a partition.
+    ///
+    /// A rolling update can add this option. Upgrade releases without it first, because they back no leader. A witness
+    /// backs none either.
+    ///
+    /// The leader's fencing token grows if one of its backers has also backed the previous leader. Otherwise that depends
+    /// on the broker's retained messages or on the time of day.
+    ///
+    /// # On a RabbitMQ cluster
+    ///
+    /// A broker node that is cut off keeps serving its subscriptions, but accepts no new ones, so a replica that connects
+    /// there has to wait. Two replicas that were there before still have a leader, but its consumer gets no messages until
+    /// the partition ends. How soon RabbitMQ notices a partition depends on `net_ticktime`, which is 60 s by default, and
+    /// was 8 s in our tests.
+    ///
+    /// Afterwards, that node's copy of the consumer's queue sometimes stays behind, and delivers nothing. So a consumer
+    /// that is idle for 10 s sends itself a marker, and reconnects with a warning if nothing arrives in another 10 s. A new
+    /// connection to the same broker node did not help in our tests, which restart a node that is still behind after 40 s.
     pub fn replicas(mut self, count: usize) -> NodeBuilder {
         self.replicas = Some(count);
         self
@@ -147,7 +96,8 @@ impl NodeBuilder {
     /// Without `replicas`, they wait a minute for nodes that were killed.
     /// The newest copy that is left continues, or else an empty cluster.
     ///
-    /// Nodes recognise directories in memory by themselves, but only if the broker delivers their retained statuses.
+    /// Nodes recognise directories in memory by themselves, but only if the broker delivers their retained statuses, so
+    /// set this for a tmpfs too.
     pub fn ephemeral(mut self) -> NodeBuilder {
         self.storage = Some(Storage::Ephemeral);
         self

@@ -34,6 +34,7 @@ impl Health {
     }
 }
 
+/// # Health checks
 impl RaftNode {
     /// Asks all nodes how they are, and judges the cluster as `mqraft status` does.
     ///

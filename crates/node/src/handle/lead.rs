@@ -15,6 +15,7 @@ use crate::handle::node::RaftNode;
 use crate::handle::worker::Worker;
 use crate::state::command::Command;
 
+/// # Running work on the leader
 impl RaftNode {
     /// Runs `work` whenever this node is the leader, until the work returns or the node is shut down.
     ///
@@ -37,8 +38,10 @@ impl RaftNode {
     /// Call this once your program is ready. Before the call, and after it has returned or was dropped, the node leaves
     /// the lead to nodes that have work.
     ///
-    /// If the compiler cannot infer the error type, name it with `Ok::<_, MyError>(())`. Inside `tokio::spawn`, write
-    /// `async move |leadership|`. The work must return `Ok(())`, so a nested error cannot pass for success:
+    /// If the compiler cannot infer the error type, name it with `try_lead::<_, MyError>(…)`. Inside `tokio::spawn`, write
+    /// `async move |leadership|` with a clone of the node, or the compiler reports that `Send` "is not general enough".
+    ///
+    /// The work must return `Ok(())`, so this nested error does not compile and cannot pass for success:
     ///
     /// ```compile_fail,E0308
     /// # async fn example(node: raft_over_mqtt::RaftNode) -> std::io::Result<()> {
@@ -50,7 +53,12 @@ impl RaftNode {
     ///
     /// If the work panics or returns an `Err`, another node takes over. This node then leads only if no other can, until
     /// you start the work again and a back-off has passed. The back-off is 10 s, doubles with each further failure up to
-    /// 5 min, and outlasts a restart of the process. It only lets other nodes go first, so sleep between attempts.
+    /// 5 min, and outlasts a restart under the same name. It only lets other nodes go first, so sleep between attempts.
+    /// A process that dies without an error gets a back-off from the third time in a row that it is back within 20 s of
+    /// starting its work.
+    ///
+    /// In presence and in JSON, the node's metric is `1e308` while it has failed, and `1e307` during a back-off. If no
+    /// node is left to do the work, the text form of `mqraft status` exits with code 1 even without `--check`.
     ///
     /// An `Err` after the lead is lost, or a hand-over or shutdown has begun, is not a failure: the node logs a warning and
     /// stands by. The warning cannot show the error, since `E` need not implement `Display`.
@@ -89,10 +97,11 @@ impl RaftNode {
         }
     }
 
-    /// Like [`try_lead`](Self::try_lead), for work with any result. Prefer that method in new programs.
+    /// Like [`try_lead`](Self::try_lead), for work that returns a value.
     ///
     /// The node **keeps the lead** when the work succeeds or this future is dropped. Only an outermost `Err` counts as
-    /// a failure, so the `Ok(Err(_))` of `spawn_blocking` or `timeout` does not.
+    /// a failure, so the `Ok(Err(_))` of `spawn_blocking` or `timeout` does not. The log and `mqraft status` warn if
+    /// cancelled work keeps another node waiting.
     ///
     /// ```no_run
     /// # async fn example(node: raft_over_mqtt::RaftNode) -> raft_over_mqtt::Result<()> {
@@ -121,11 +130,31 @@ impl RaftNode {
         }
     }
 
+    /// Leaves the lead to the other nodes for `time`, whatever this node's metric is.
+    ///
+    /// If this node leads, it begins to hand over. It keeps or regains the lead only while no other node can lead. A later
+    /// call replaces the time, so `Duration::ZERO` ends the step-down. Meanwhile other nodes see the metric `1e307` for
+    /// this one.
+    ///
+    /// # Errors
+    ///
+    /// Returns an error if the node has stopped.
+    pub async fn step_down(&self, time: Duration) -> Result<()> {
+        self.shared().work().history.step_down(time, clock::now());
+        let (done, taken) = oneshot::channel();
+        self.send(Command::Wake(Some(done))).await?;
+        taken.await.map_err(|_| Error::Closed)
+    }
+
     /// Like [`lead`](RaftNode::lead), for a closure that returns a future.
     ///
     /// # Errors
     ///
     /// Returns an error if the node stops before the work finishes.
+    #[deprecated(
+        since = "0.5.0",
+        note = "use `try_lead`, or `lead` to return a value and keep the lead afterwards"
+    )]
     pub async fn while_leader<F, W, T>(&self, mut work: F) -> Result<T>
     where
         F: FnMut(Arc<Leadership>) -> W,
@@ -146,17 +175,14 @@ impl RaftNode {
     /// The closure is cloned each time that the node becomes leader, so it can move what it has captured into its future.
     /// The task keeps the node running until the work finishes, the task is aborted, or the node is shut down.
     ///
-    /// ```no_run
-    /// # async fn example(node: raft_over_mqtt::RaftNode) {
-    /// let task = node.spawn_lead(async move |leadership| {
-    ///     leadership.kv().put("token", leadership.token().to_string()).await
-    /// });
-    /// # }
-    /// ```
-    ///
     /// # Panics
     ///
     /// Panics if it is called outside a tokio runtime.
+    #[deprecated(
+        since = "0.5.0",
+        note = "pass `try_lead` to `tokio::spawn`, or `lead` to return a value and keep the lead afterwards"
+    )]
+    #[expect(deprecated, reason = "both calls are deprecated")]
     pub fn spawn_lead<F, W>(&self, work: F) -> JoinHandle<Result<W::Output>>
     where
         F: FnOnce(Arc<Leadership>) -> W + Clone + Send + 'static,
@@ -167,22 +193,6 @@ impl RaftNode {
             node.while_leader(move |leadership| work.clone()(leadership))
                 .await
         })
-    }
-
-    /// Leaves the lead to the other nodes for `time`, whatever this node's metric is.
-    ///
-    /// If this node leads, it begins to hand over. It keeps or regains the lead only while no other node can lead. A later
-    /// call replaces the time, so `Duration::ZERO` ends the step-down. Meanwhile other nodes see the metric `1e307` for
-    /// this one.
-    ///
-    /// # Errors
-    ///
-    /// Returns an error if the node has stopped.
-    pub async fn step_down(&self, time: Duration) -> Result<()> {
-        self.shared().work().history.step_down(time, clock::now());
-        let (done, taken) = oneshot::channel();
-        self.send(Command::Wake(Some(done))).await?;
-        taken.await.map_err(|_| Error::Closed)
     }
 
     /// Gives up the lead as [`lead`](RaftNode::lead) does when its work fails. For the packages in other languages.

@@ -158,6 +158,7 @@ impl Drop for Leadership {
     }
 }
 
+/// # Holding the lead yourself
 impl RaftNode {
     /// Waits until this node is the only leader. Most programs use [`try_lead`](Self::try_lead) instead.
     ///

@@ -27,6 +27,7 @@ const MAX_CALLS: usize = 1_024;
 
 const DISK_HANGS: &str = "this node's disk hangs, so its state may be old: check the disk";
 
+/// # Serving clients on this machine
 impl RaftNode {
     /// Serves one [`Client::through_node`](crate::Client::through_node) until the client or this node stops.
     ///

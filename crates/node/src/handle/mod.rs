@@ -4,15 +4,18 @@
 //! one. A handle sends commands to the event loop in `runtime`, and reads the status that the loop publishes through
 //! `shared.rs`.
 
+// These come first in the API reference: see `lib.rs`.
 pub(crate) mod builder;
-mod elect;
-pub(crate) mod ending;
-pub(crate) mod health;
 pub(crate) mod lead;
 pub(crate) mod leadership;
+pub(crate) mod node;
+
+pub(crate) mod health;
+
+mod elect;
+pub(crate) mod ending;
 #[cfg(unix)]
 mod local_clients;
-pub(crate) mod node;
 pub(crate) mod observer;
 pub(crate) mod online;
 pub(crate) mod presence;

@@ -25,7 +25,8 @@ pub struct PresenceManager {
 }
 
 impl PresenceManager {
-    /// Returns the nodes that are online, sorted by name. This node is among them while it is connected.
+    /// Returns the nodes that are online, sorted by name. This node is among them while it is connected, or continues to
+    /// serve its keys as the last node of a pair.
     ///
     /// With [`NodeBuilder::legacy`](crate::NodeBuilder::legacy), the list includes nodes of node-raft-over-mqtt 1.2.1.
     pub fn active_nodes(&self) -> Vec<ActiveNode> {
@@ -47,7 +48,8 @@ impl PresenceManager {
     /// Subscribes to the arrivals, changes and departures of other nodes.
     ///
     /// Nodes that are already online arrive first, so the events always add up to the other nodes in
-    /// [`active_nodes`](Self::active_nodes). A reader that falls far behind gets only the net changes.
+    /// [`active_nodes`](Self::active_nodes). A reader that falls far behind gets only the net changes. A node that
+    /// reconnects, as after a restart of the broker or the loss of the majority, may depart and arrive again.
     pub fn changes(&self) -> PresenceChanges {
         let changes = stream::unfold(
             Reader::new(Arc::clone(&self.shared.online)),

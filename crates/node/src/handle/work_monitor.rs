@@ -1,4 +1,4 @@
-//! Tracks the work that runs in [`RaftNode::lead`](crate::RaftNode::lead), for the driver to act on.
+//! Tracks the work that runs in [`RaftNode::try_lead`](crate::RaftNode::try_lead), for the driver to act on.
 
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};

@@ -1,4 +1,4 @@
-//! Supervises the work of `lead`, its variants and `consume`.
+//! Supervises the work of `try_lead`, its variants and `consume`.
 
 use std::future::poll_fn;
 use std::pin::pin;

@@ -98,6 +98,7 @@ impl Session {
     }
 }
 
+/// # Barriers
 impl Kv {
     /// Closes a barrier again. Sessions that had reached it count only if they reach it again.
     ///

@@ -221,6 +221,9 @@ impl Session {
     }
 }
 
+/// # Running work under a named election
+///
+/// See [`coordination`](crate::coordination), which also has locks.
 impl Kv {
     /// Returns the TTL with which an election fails over within the failover time of this
     /// [node](crate::NodeBuilder::failover) or [client](crate::Mqtt::failover). Without a failover time, it is 5 s.

@@ -105,6 +105,7 @@ impl Session {
     }
 }
 
+/// # Sharing work among nodes
 impl Kv {
     /// Divides `shards` among the nodes that are online, and follows the share of the node named `me`.
     pub fn node_work(&self, me: &str, shards: impl IntoIterator<Item = impl Into<String>>) -> Work {

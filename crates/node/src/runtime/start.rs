@@ -114,6 +114,7 @@ struct Handles {
     log: Log,
 }
 
+/// # Starting the node
 impl NodeBuilder {
     /// Opens the data directory, and starts the node on the current tokio runtime.
     ///

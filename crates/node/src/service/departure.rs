@@ -18,6 +18,7 @@ pub enum Departure {
     NotListed,
 }
 
+/// # Services: removing a machine
 impl Kv {
     /// Waits until a machine no longer offers a service, and then forgets it as [`Kv::forget_machine`] does.
     ///

@@ -64,6 +64,7 @@ impl GivenDrill {
     }
 }
 
+/// # Services: testing the standbys
 impl Kv {
     /// Tests a service's failover by moving it to each standby in turn, and then back.
     ///

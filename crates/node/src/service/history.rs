@@ -42,6 +42,7 @@ impl HistoryWatch {
     }
 }
 
+/// # Services: past events
 impl Kv {
     /// Returns the last 100 events of a service, oldest first.
     ///

@@ -28,6 +28,7 @@ impl GivenMaintenance {
     }
 }
 
+/// # Services: restarting and pausing
 impl Kv {
     /// Restarts, pauses or resumes a service where it runs, and returns a handle to wait for the result.
     ///

@@ -2,7 +2,7 @@
 //!
 //! A *service* is a named election whose candidates have priorities, report their health, and follow an operator's
 //! orders. Use it when the choice of machine matters, or when operators should see and move your work with `mqraft`.
-//! For plain leader election, [`RaftNode::lead`](crate::RaftNode::lead) is simpler.
+//! For plain leader election, [`RaftNode::try_lead`](crate::RaftNode::try_lead) is simpler.
 //!
 //! A program takes part with a [`Candidate`]. The operator's calls are methods of [`Kv`], such as [`Kv::services`],
 //! [`Kv::move_service`] and [`Kv::drain`].
@@ -36,6 +36,10 @@
 // - `drill`: trying each standby;
 // - `history`: storing and reading the events of a service.
 
+// These come first in the API reference: see `lib.rs`.
+pub(crate) mod operator;
+pub(crate) mod order;
+
 pub(crate) mod candidate;
 mod candidate_task;
 pub(crate) mod departure;
@@ -45,8 +49,6 @@ mod feed;
 pub(crate) mod files;
 pub(crate) mod history;
 pub(crate) mod maintenance;
-pub(crate) mod operator;
-pub(crate) mod order;
 mod reserver;
 pub(crate) mod resources;
 

@@ -41,6 +41,9 @@ impl Services {
     }
 }
 
+/// # Services: listing, moving and stopping
+///
+/// The methods from here on operate [services](crate::service) and their machines, as `mqraft service` does.
 impl Kv {
     /// Returns the status of all services, sorted by name.
     ///

@@ -99,6 +99,7 @@ impl Following {
     }
 }
 
+/// # Services: waiting for an order
 impl Kv {
     /// Gives an order, and returns a handle to wait for its result.
     ///

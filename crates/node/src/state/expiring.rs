@@ -10,6 +10,7 @@ use replica::{Action, KeyRange, LeaseId, RangeRequest, Transaction, Write, Writt
 use crate::error::{Error, Result};
 use crate::state::kv::Kv;
 
+/// # Keys that expire
 impl Kv {
     /// Sets a key that is deleted after `ttl`, from 100 ms to a year. Calling this again restarts the time.
     ///

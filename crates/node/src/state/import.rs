@@ -30,6 +30,7 @@ pub struct Imported {
 /// A key to write, and the revision that last changed it; 0 if it does not exist.
 type Step<'a> = (&'a KeyLine, u64);
 
+/// # Export and import
 impl Kv {
     /// Reads a range for [`Kv::import`]. A key with a lease is exported with the lease's remaining time.
     ///

@@ -156,6 +156,351 @@ impl Asks {
     }
 }
 
+/// # Writing keys
+impl Kv {
+    /// Sets a key.
+    ///
+    /// # Errors
+    /// As [`Kv::propose`].
+    pub async fn put(&self, key: impl Into<Bytes>, value: impl Into<Bytes>) -> Result<Written> {
+        self.put_with(key, value, None).await
+    }
+
+    /// Sets a key to a text. Unlike [`put`](Self::put), it accepts any borrowed strings.
+    ///
+    /// # Errors
+    /// See [`Kv::propose`].
+    pub async fn put_str(&self, key: &str, value: &str) -> Result<Written> {
+        self.put(key.to_owned(), value.to_owned()).await
+    }
+
+    /// Deletes a key. [`Written::applied`] tells whether it existed.
+    ///
+    /// # Errors
+    /// See [`Kv::propose`].
+    pub async fn delete(&self, key: impl Into<Bytes>) -> Result<Written> {
+        self.propose(Write::Delete { key: key.into() }).await
+    }
+
+    /// Sets a key only if its current value is `expected`.
+    ///
+    /// An `expected` of `None` requires the key to be absent, and a `value` of `None` deletes it. [`Written::applied`]
+    /// tells whether the comparison succeeded.
+    ///
+    /// # Errors
+    /// See [`Kv::propose`].
+    pub async fn compare_and_swap(
+        &self,
+        key: impl Into<Bytes>,
+        expected: Option<Bytes>,
+        value: Option<Bytes>,
+    ) -> Result<Written> {
+        let write = Write::compare_and_swap(key, expected, value);
+        self.propose(write).await
+    }
+
+    /// Atomically adds `delta` to a counter, and returns the sum.
+    ///
+    /// The value is stored as a decimal number. A missing key counts as zero.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] if the value is not a number or the sum overflows, and the errors of [`Kv::propose`].
+    pub async fn add(&self, key: impl Into<Bytes>, delta: i64) -> Result<i64> {
+        let key = key.into();
+        let done = self.act([], [Action::Add { key, delta }]).await?;
+        match done.results.first() {
+            Some(ActionResult::Sum(sum)) => Ok(*sum),
+            _ => Err(Error::Unexpected),
+        }
+    }
+
+    /// Runs a transaction atomically: its `then` actions if all conditions hold, and its `otherwise` actions if not.
+    ///
+    /// # Errors
+    /// See [`Kv::propose`].
+    pub async fn transact(&self, transaction: Transaction) -> Result<Transacted> {
+        let write = Write::Transaction(transaction);
+        match self.request(Operation::Write(write)).await? {
+            Done::Transacted(done) => Ok(*done),
+            _ => Err(Error::Unexpected),
+        }
+    }
+
+    /// Applies a write, and returns once a majority has it on disk. Internal retries never apply it twice.
+    ///
+    /// # Errors
+    /// [`Error::Unknown`] if no answer came in time, in which case the write may have been applied or may still be.
+    /// After [`Error::TimedOut`], [`Error::TooLarge`], [`Error::Busy`], [`Error::Full`], [`Error::NoSuchLease`],
+    /// [`Error::LeadershipLost`], [`Error::Refused`] and [`Error::NotYet`], nothing has changed.
+    pub async fn propose(&self, write: Write) -> Result<Written> {
+        match self.request(Operation::Write(write)).await? {
+            Done::Written(written) => Ok(written),
+            _ => Err(Error::Unexpected),
+        }
+    }
+
+    pub(crate) async fn act(
+        &self,
+        conditions: impl Into<Vec<Condition>>,
+        then: impl Into<Vec<Action>>,
+    ) -> Result<Transacted> {
+        self.transact(Transaction::when(conditions.into(), then.into()))
+            .await
+    }
+}
+
+/// # Reading and watching keys
+impl Kv {
+    /// Reads a key. The read is linearizable: it sees every write that completed before the call.
+    ///
+    /// For a borrowed key, use [`get_str`](Self::get_str) or pass `key.to_owned()`.
+    ///
+    /// # Errors
+    /// [`Error::TimedOut`] if no leader answered in time.
+    pub async fn get(&self, key: impl Into<Bytes>) -> Result<Option<KeyValue>> {
+        let request = RangeRequest::all(KeyRange::Key(key.into()));
+        Ok(self.range(request).await?.pairs.pop())
+    }
+
+    /// Reads a key as text. Unlike [`get`](Self::get), it accepts any borrowed string.
+    ///
+    /// # Errors
+    /// [`Error::NotText`] if the value is not UTF-8, and the errors of [`Kv::get`].
+    pub async fn get_str(&self, key: &str) -> Result<Option<String>> {
+        let reading = self.read(key.to_owned()).await?;
+        let text = reading.value.map(|value| String::from_utf8(value.0.into()));
+        text.transpose().map_err(|_| Error::NotText(key.to_owned()))
+    }
+
+    /// Reads a key linearizably, together with the store's current revision.
+    ///
+    /// # Errors
+    /// See [`Kv::get`].
+    pub async fn read(&self, key: impl Into<Bytes>) -> Result<Reading> {
+        match self.request(Operation::Get(key.into())).await? {
+            Done::Read(reading) => Ok(reading),
+            _ => Err(Error::Unexpected),
+        }
+    }
+
+    /// Reads a whole range, page by page.
+    ///
+    /// Each page is linearizable, but keys may change between pages. The result has the revision of the first page, so
+    /// a watch from the next revision misses nothing.
+    ///
+    /// # Errors
+    /// See [`Kv::get`].
+    pub async fn list(&self, range: KeyRange) -> Result<RangeReading> {
+        self.all_pages(RangeRequest::all(range)).await
+    }
+
+    /// Reads one page of a range linearizably. A page holds about 64 KiB.
+    ///
+    /// # Errors
+    /// See [`Kv::get`].
+    pub async fn range(&self, request: RangeRequest) -> Result<RangeReading> {
+        match self.request(Operation::Range(request)).await? {
+            Done::Range(reading) => Ok(reading),
+            _ => Err(Error::Unexpected),
+        }
+    }
+
+    /// Reads a whole range, and watches it for all later changes.
+    ///
+    /// # Errors
+    /// See [`Kv::get`].
+    pub async fn list_and_watch(&self, range: KeyRange) -> Result<(Vec<KeyValue>, Watch)> {
+        let (list, watch) = self.read_and_watch(RangeRequest::all(range)).await?;
+        Ok((list.pairs, watch))
+    }
+
+    /// Watches a range for changes, beginning with revision `from`.
+    ///
+    /// A revision has no meaning in another cluster. [`Kv::list_and_watch`] makes sure that both use the same one.
+    pub fn watch(&self, range: KeyRange, from: u64) -> Watch {
+        Watch {
+            kv: self.pinned(),
+            range,
+            cursor: Cursor::from(from),
+            events: VecDeque::new(),
+            fetch: None,
+            has_stream_ended: false,
+        }
+    }
+
+    pub(crate) fn watch_from(&self, range: KeyRange, from: Cursor) -> Watch {
+        Watch {
+            cursor: from,
+            ..self.watch(range, from.revision)
+        }
+    }
+
+    /// Reads all pages. The revision is that of the first.
+    pub(crate) async fn all_pages(&self, request: RangeRequest) -> Result<RangeReading> {
+        Ok(self.read_and_watch(request).await?.0)
+    }
+
+    /// Reads all pages from one cluster, and returns a watch that continues from the first page in the same cluster.
+    pub(crate) async fn read_and_watch(
+        &self,
+        request: RangeRequest,
+    ) -> Result<(RangeReading, Watch)> {
+        loop {
+            let kv = self.pinned();
+            let reading = match kv.read_pages(request.clone()).await {
+                Err(Error::NoSuchLease) if kv.is_outdated() && !self.is_outdated() => continue,
+                reading => reading?,
+            };
+            let watch = kv.watch(request.range, reading.revision + 1);
+            return Ok((reading, watch));
+        }
+    }
+
+    async fn read_pages(&self, mut request: RangeRequest) -> Result<RangeReading> {
+        let mut all = self.range(request.clone()).await?;
+        while all.more
+            && let Some(last) = all.pairs.last()
+        {
+            request.after = Some(Value(last.key.clone()));
+            let next = self.range(request.clone()).await?;
+            all.pairs.extend(next.pairs);
+            all.more = next.more;
+        }
+        Ok(all)
+    }
+}
+
+/// # Timeouts
+impl Kv {
+    /// Sets the request timeout of this handle. The default is 10 s.
+    #[must_use]
+    pub fn with_timeout(self, timeout: Duration) -> Kv {
+        Kv {
+            timeout,
+            follows_link: false,
+            ..self
+        }
+    }
+
+    /// Sets a minimum request timeout, which grows with [`Kv::commit_time`] on a slow link.
+    #[must_use]
+    pub fn with_timeout_or_longer(self, timeout: Duration) -> Kv {
+        Kv {
+            timeout,
+            follows_link: true,
+            ..self
+        }
+    }
+
+    /// A handle with `factor` times the timeout.
+    pub(crate) fn with_timeout_times(&self, factor: u32) -> Kv {
+        Kv {
+            timeout: self.timeout.saturating_mul(factor),
+            ..self.clone()
+        }
+    }
+
+    /// Returns the current request timeout.
+    pub fn timeout(&self) -> Duration {
+        match self.follows_link {
+            true => self.timeout.max(REQUEST_COMMITS * self.commit_time()),
+            false => self.timeout,
+        }
+    }
+
+    /// Returns the recently measured round trip to another node. On a node, this includes a disk write.
+    ///
+    /// A request takes about twice as long. The value is zero until there is a measurement.
+    pub fn commit_time(&self) -> Duration {
+        self.commit_time.get()
+    }
+
+    /// Returns a TTL for a [`Session`](crate::Session): `least`, or more if the link or disk is too slow for it.
+    pub fn ttl_or_longer(&self, least: Duration) -> Duration {
+        least.max(TTL_COMMITS * self.commit_time())
+    }
+}
+
+/// # Leases
+impl Kv {
+    /// Creates a lease that expires after `ttl`, from 100 ms to a year, unless it is renewed.
+    ///
+    /// A [`Session`](crate::Session) is a lease that renews itself.
+    ///
+    /// # Errors
+    /// See [`Kv::propose`].
+    pub async fn grant(&self, ttl: Duration) -> Result<Granted> {
+        let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
+        let operation = Operation::Write(Write::Grant { ttl_ms });
+        self.granted(operation).await
+    }
+
+    /// Sets a key that is deleted when `lease` ends.
+    ///
+    /// # Errors
+    /// See [`Kv::propose`].
+    pub async fn put_with(
+        &self,
+        key: impl Into<Bytes>,
+        value: impl Into<Bytes>,
+        lease: Option<LeaseId>,
+    ) -> Result<Written> {
+        let (key, value) = (key.into(), value.into());
+        self.propose(Write::Put { key, value, lease }).await
+    }
+
+    /// Renews a lease for its full TTL.
+    ///
+    /// # Errors
+    /// [`Error::NoSuchLease`] if it has ended, and [`Error::TimedOut`] if no leader answered in time.
+    pub async fn keep_alive(&self, lease: LeaseId) -> Result<Granted> {
+        self.granted(Operation::KeepAlive(lease)).await
+    }
+
+    async fn granted(&self, operation: Operation) -> Result<Granted> {
+        let asked_at = clock::now();
+        match self.request(operation).await? {
+            Done::Granted(grant) => Ok(Granted { grant, asked_at }),
+            _ => Err(Error::Unexpected),
+        }
+    }
+
+    /// Ends a lease and deletes its keys.
+    ///
+    /// # Errors
+    /// [`Error::NoSuchLease`] if it has already ended, and the errors of [`Kv::propose`].
+    pub async fn revoke(&self, lease: LeaseId) -> Result<Written> {
+        self.propose(Write::Revoke(lease)).await
+    }
+
+    /// Returns the status of a lease.
+    ///
+    /// # Errors
+    /// [`Error::NoSuchLease`] if it does not exist, and [`Error::TimedOut`] if no leader answered in time.
+    pub async fn lease(&self, lease: LeaseId) -> Result<LeaseStatus> {
+        match self.request(Operation::Lease(lease)).await? {
+            Done::Lease(status) => Ok(status),
+            _ => Err(Error::Unexpected),
+        }
+    }
+
+    /// Returns the ids of all leases, in ascending order.
+    ///
+    /// # Errors
+    /// [`Error::TimedOut`] if no leader answered in time.
+    pub async fn leases(&self) -> Result<Vec<LeaseId>> {
+        let mut all = Vec::new();
+        loop {
+            let after = all.last().copied().unwrap_or(LeaseId::NONE);
+            match self.request(Operation::Leases(after)).await? {
+                Done::Leases(leases) if leases.is_empty() => return Ok(all),
+                Done::Leases(leases) => all.extend(leases),
+                _ => return Err(Error::Unexpected),
+            }
+        }
+    }
+}
+
 impl Kv {
     /// Passes on what another handle asks.
     pub(crate) async fn forward(&self, ask: Ask) -> Result<()> {
@@ -304,341 +649,6 @@ impl Kv {
         let awaited = awaited.filter(|first| first.for_all || !first.due.left().is_zero());
         let timeout = self.timeout();
         awaited.map_or(timeout, |first| first.due.left().min(timeout))
-    }
-
-    /// Sets the request timeout of this handle. The default is 10 s.
-    #[must_use]
-    pub fn with_timeout(self, timeout: Duration) -> Kv {
-        Kv {
-            timeout,
-            follows_link: false,
-            ..self
-        }
-    }
-
-    /// Sets a minimum request timeout, which grows with [`Kv::commit_time`] on a slow link.
-    #[must_use]
-    pub fn with_timeout_or_longer(self, timeout: Duration) -> Kv {
-        Kv {
-            timeout,
-            follows_link: true,
-            ..self
-        }
-    }
-
-    /// A handle with `factor` times the timeout.
-    pub(crate) fn with_timeout_times(&self, factor: u32) -> Kv {
-        Kv {
-            timeout: self.timeout.saturating_mul(factor),
-            ..self.clone()
-        }
-    }
-
-    /// Returns the recently measured round trip to another node. On a node, this includes a disk write.
-    ///
-    /// A request takes about twice as long. The value is zero until there is a measurement.
-    pub fn commit_time(&self) -> Duration {
-        self.commit_time.get()
-    }
-
-    /// Returns a TTL for a [`Session`](crate::Session): `least`, or more if the link or disk is too slow for it.
-    pub fn ttl_or_longer(&self, least: Duration) -> Duration {
-        least.max(TTL_COMMITS * self.commit_time())
-    }
-
-    /// Returns the current request timeout.
-    pub fn timeout(&self) -> Duration {
-        match self.follows_link {
-            true => self.timeout.max(REQUEST_COMMITS * self.commit_time()),
-            false => self.timeout,
-        }
-    }
-
-    /// Applies a write, and returns once a majority has it on disk. Internal retries never apply it twice.
-    ///
-    /// # Errors
-    /// [`Error::Unknown`] if no answer came in time, in which case the write may have been applied or may still be.
-    /// After [`Error::TimedOut`], [`Error::TooLarge`], [`Error::Busy`], [`Error::Full`], [`Error::NoSuchLease`],
-    /// [`Error::LeadershipLost`], [`Error::Refused`] and [`Error::NotYet`], nothing has changed.
-    pub async fn propose(&self, write: Write) -> Result<Written> {
-        match self.request(Operation::Write(write)).await? {
-            Done::Written(written) => Ok(written),
-            _ => Err(Error::Unexpected),
-        }
-    }
-
-    /// Sets a key.
-    ///
-    /// # Errors
-    /// As [`Kv::propose`].
-    pub async fn put(&self, key: impl Into<Bytes>, value: impl Into<Bytes>) -> Result<Written> {
-        self.put_with(key, value, None).await
-    }
-
-    /// Sets a key to a text. Unlike [`put`](Self::put), it accepts any borrowed strings.
-    ///
-    /// # Errors
-    /// See [`Kv::propose`].
-    pub async fn put_str(&self, key: &str, value: &str) -> Result<Written> {
-        self.put(key.to_owned(), value.to_owned()).await
-    }
-
-    /// Sets a key that is deleted when `lease` ends.
-    ///
-    /// # Errors
-    /// See [`Kv::propose`].
-    pub async fn put_with(
-        &self,
-        key: impl Into<Bytes>,
-        value: impl Into<Bytes>,
-        lease: Option<LeaseId>,
-    ) -> Result<Written> {
-        let (key, value) = (key.into(), value.into());
-        self.propose(Write::Put { key, value, lease }).await
-    }
-
-    /// Deletes a key. [`Written::applied`] tells whether it existed.
-    ///
-    /// # Errors
-    /// See [`Kv::propose`].
-    pub async fn delete(&self, key: impl Into<Bytes>) -> Result<Written> {
-        self.propose(Write::Delete { key: key.into() }).await
-    }
-
-    /// Sets a key only if its current value is `expected`.
-    ///
-    /// An `expected` of `None` requires the key to be absent, and a `value` of `None` deletes it. [`Written::applied`]
-    /// tells whether the comparison succeeded.
-    ///
-    /// # Errors
-    /// See [`Kv::propose`].
-    pub async fn compare_and_swap(
-        &self,
-        key: impl Into<Bytes>,
-        expected: Option<Bytes>,
-        value: Option<Bytes>,
-    ) -> Result<Written> {
-        let write = Write::compare_and_swap(key, expected, value);
-        self.propose(write).await
-    }
-
-    /// Runs a transaction atomically: its `then` actions if all conditions hold, and its `otherwise` actions if not.
-    ///
-    /// # Errors
-    /// See [`Kv::propose`].
-    pub async fn transact(&self, transaction: Transaction) -> Result<Transacted> {
-        let write = Write::Transaction(transaction);
-        match self.request(Operation::Write(write)).await? {
-            Done::Transacted(done) => Ok(*done),
-            _ => Err(Error::Unexpected),
-        }
-    }
-
-    /// Atomically adds `delta` to a counter, and returns the sum.
-    ///
-    /// The value is stored as a decimal number. A missing key counts as zero.
-    ///
-    /// # Errors
-    /// [`Error::Refused`] if the value is not a number or the sum overflows, and the errors of [`Kv::propose`].
-    pub async fn add(&self, key: impl Into<Bytes>, delta: i64) -> Result<i64> {
-        let key = key.into();
-        let done = self.act([], [Action::Add { key, delta }]).await?;
-        match done.results.first() {
-            Some(ActionResult::Sum(sum)) => Ok(*sum),
-            _ => Err(Error::Unexpected),
-        }
-    }
-
-    pub(crate) async fn act(
-        &self,
-        conditions: impl Into<Vec<Condition>>,
-        then: impl Into<Vec<Action>>,
-    ) -> Result<Transacted> {
-        self.transact(Transaction::when(conditions.into(), then.into()))
-            .await
-    }
-
-    /// Reads a key. The read is linearizable: it sees every write that completed before the call.
-    ///
-    /// For a borrowed key, use [`get_str`](Self::get_str) or pass `key.to_owned()`.
-    ///
-    /// # Errors
-    /// [`Error::TimedOut`] if no leader answered in time.
-    pub async fn get(&self, key: impl Into<Bytes>) -> Result<Option<KeyValue>> {
-        let request = RangeRequest::all(KeyRange::Key(key.into()));
-        Ok(self.range(request).await?.pairs.pop())
-    }
-
-    /// Reads a key as text. Unlike [`get`](Self::get), it accepts any borrowed string.
-    ///
-    /// # Errors
-    /// [`Error::NotText`] if the value is not UTF-8, and the errors of [`Kv::get`].
-    pub async fn get_str(&self, key: &str) -> Result<Option<String>> {
-        let reading = self.read(key.to_owned()).await?;
-        let text = reading.value.map(|value| String::from_utf8(value.0.into()));
-        text.transpose().map_err(|_| Error::NotText(key.to_owned()))
-    }
-
-    /// Reads a key linearizably, together with the store's current revision.
-    ///
-    /// # Errors
-    /// See [`Kv::get`].
-    pub async fn read(&self, key: impl Into<Bytes>) -> Result<Reading> {
-        match self.request(Operation::Get(key.into())).await? {
-            Done::Read(reading) => Ok(reading),
-            _ => Err(Error::Unexpected),
-        }
-    }
-
-    /// Reads one page of a range linearizably. A page holds about 64 KiB.
-    ///
-    /// # Errors
-    /// See [`Kv::get`].
-    pub async fn range(&self, request: RangeRequest) -> Result<RangeReading> {
-        match self.request(Operation::Range(request)).await? {
-            Done::Range(reading) => Ok(reading),
-            _ => Err(Error::Unexpected),
-        }
-    }
-
-    /// Reads a whole range, page by page.
-    ///
-    /// Each page is linearizable, but keys may change between pages. The result has the revision of the first page, so
-    /// a watch from the next revision misses nothing.
-    ///
-    /// # Errors
-    /// See [`Kv::get`].
-    pub async fn list(&self, range: KeyRange) -> Result<RangeReading> {
-        self.all_pages(RangeRequest::all(range)).await
-    }
-
-    /// Reads all pages. The revision is that of the first.
-    pub(crate) async fn all_pages(&self, request: RangeRequest) -> Result<RangeReading> {
-        Ok(self.read_and_watch(request).await?.0)
-    }
-
-    /// Reads all pages from one cluster, and returns a watch that continues from the first page in the same cluster.
-    pub(crate) async fn read_and_watch(
-        &self,
-        request: RangeRequest,
-    ) -> Result<(RangeReading, Watch)> {
-        loop {
-            let kv = self.pinned();
-            let reading = match kv.read_pages(request.clone()).await {
-                Err(Error::NoSuchLease) if kv.is_outdated() && !self.is_outdated() => continue,
-                reading => reading?,
-            };
-            let watch = kv.watch(request.range, reading.revision + 1);
-            return Ok((reading, watch));
-        }
-    }
-
-    async fn read_pages(&self, mut request: RangeRequest) -> Result<RangeReading> {
-        let mut all = self.range(request.clone()).await?;
-        while all.more
-            && let Some(last) = all.pairs.last()
-        {
-            request.after = Some(Value(last.key.clone()));
-            let next = self.range(request.clone()).await?;
-            all.pairs.extend(next.pairs);
-            all.more = next.more;
-        }
-        Ok(all)
-    }
-
-    /// Watches a range for changes, beginning with revision `from`.
-    ///
-    /// A revision has no meaning in another cluster. [`Kv::list_and_watch`] makes sure that both use the same one.
-    pub fn watch(&self, range: KeyRange, from: u64) -> Watch {
-        Watch {
-            kv: self.pinned(),
-            range,
-            cursor: Cursor::from(from),
-            events: VecDeque::new(),
-            fetch: None,
-            has_stream_ended: false,
-        }
-    }
-
-    pub(crate) fn watch_from(&self, range: KeyRange, from: Cursor) -> Watch {
-        Watch {
-            cursor: from,
-            ..self.watch(range, from.revision)
-        }
-    }
-
-    /// Reads a whole range, and watches it for all later changes.
-    ///
-    /// # Errors
-    /// See [`Kv::get`].
-    pub async fn list_and_watch(&self, range: KeyRange) -> Result<(Vec<KeyValue>, Watch)> {
-        let (list, watch) = self.read_and_watch(RangeRequest::all(range)).await?;
-        Ok((list.pairs, watch))
-    }
-
-    // Leases. [`Session`](crate::Session) is a lease that keeps itself alive.
-
-    /// Creates a lease that expires after `ttl`, from 100 ms to a year, unless it is renewed.
-    ///
-    /// A [`Session`](crate::Session) is a lease that renews itself.
-    ///
-    /// # Errors
-    /// See [`Kv::propose`].
-    pub async fn grant(&self, ttl: Duration) -> Result<Granted> {
-        let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
-        let operation = Operation::Write(Write::Grant { ttl_ms });
-        self.granted(operation).await
-    }
-
-    /// Renews a lease for its full TTL.
-    ///
-    /// # Errors
-    /// [`Error::NoSuchLease`] if it has ended, and [`Error::TimedOut`] if no leader answered in time.
-    pub async fn keep_alive(&self, lease: LeaseId) -> Result<Granted> {
-        self.granted(Operation::KeepAlive(lease)).await
-    }
-
-    async fn granted(&self, operation: Operation) -> Result<Granted> {
-        let asked_at = clock::now();
-        match self.request(operation).await? {
-            Done::Granted(grant) => Ok(Granted { grant, asked_at }),
-            _ => Err(Error::Unexpected),
-        }
-    }
-
-    /// Ends a lease and deletes its keys.
-    ///
-    /// # Errors
-    /// [`Error::NoSuchLease`] if it has already ended, and the errors of [`Kv::propose`].
-    pub async fn revoke(&self, lease: LeaseId) -> Result<Written> {
-        self.propose(Write::Revoke(lease)).await
-    }
-
-    /// Returns the status of a lease.
-    ///
-    /// # Errors
-    /// [`Error::NoSuchLease`] if it does not exist, and [`Error::TimedOut`] if no leader answered in time.
-    pub async fn lease(&self, lease: LeaseId) -> Result<LeaseStatus> {
-        match self.request(Operation::Lease(lease)).await? {
-            Done::Lease(status) => Ok(status),
-            _ => Err(Error::Unexpected),
-        }
-    }
-
-    /// Returns the ids of all leases, in ascending order.
-    ///
-    /// # Errors
-    /// [`Error::TimedOut`] if no leader answered in time.
-    pub async fn leases(&self) -> Result<Vec<LeaseId>> {
-        let mut all = Vec::new();
-        loop {
-            let after = all.last().copied().unwrap_or(LeaseId::NONE);
-            match self.request(Operation::Leases(after)).await? {
-                Done::Leases(leases) if leases.is_empty() => return Ok(all),
-                Done::Leases(leases) => all.extend(leases),
-                _ => return Err(Error::Unexpected),
-            }
-        }
     }
 
     pub(crate) async fn request(&self, operation: Operation) -> Result<Done> {

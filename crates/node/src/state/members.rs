@@ -6,6 +6,7 @@ use replica::{Change, Done, LeaseChoice, Members, Operation, Transfer};
 use crate::error::{Error, Result};
 use crate::state::kv::Kv;
 
+/// # The cluster's members and settings
 impl Kv {
     /// Reads the cluster's members and settings linearizably.
     ///

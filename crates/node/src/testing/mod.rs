@@ -12,10 +12,10 @@
 //! let (started, mut workers) = tokio::sync::mpsc::unbounded_channel();
 //! for node in cluster.nodes() {
 //!     let (name, started) = (node.name().to_owned(), started.clone());
-//!     node.spawn_lead(async move |_| {
-//!         started.send(name).unwrap();
-//!         std::future::pending::<()>().await // your work
-//!     });
+//!     tokio::spawn(node.try_lead(async move |_| {
+//!         started.send(name.clone()).unwrap();
+//!         std::future::pending::<std::io::Result<()>>().await // your work
+//!     }));
 //! }
 //! let first = workers.recv().await.unwrap();
 //! cluster.cut_off(&first);
@@ -217,7 +217,7 @@ impl TestCluster {
 
     /// Stops a node as if its process had crashed: it neither hands over nor says goodbye. Its data is kept.
     ///
-    /// The node's [`lead`](RaftNode::lead) drops its work and returns an error, as do requests through its handles. For
+    /// The node's [`try_lead`](RaftNode::try_lead) drops its work and returns an error, as do requests through its handles. For
     /// a clean stop, call [`RaftNode::shutdown`] instead.
     #[track_caller]
     pub fn kill(&mut self, name: &str) {

@@ -115,6 +115,10 @@ impl Held {
     }
 
     /// Returns the fencing token.
+    ///
+    /// Pass it to the resource that you change, because your process can be paused after it has checked
+    /// [`is_held`](Self::is_held). The token jumps ahead of the clock in a take-over, so it can fall if all nodes are then
+    /// replaced and the broker forgets its retained messages.
     pub fn token(&self) -> LockToken {
         self.token
     }
@@ -257,6 +261,7 @@ impl Session {
     }
 }
 
+/// # Observing locks and elections
 impl Kv {
     /// Returns the value and token of a named election's winner, if there is one.
     ///
