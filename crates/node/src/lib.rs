@@ -115,6 +115,8 @@ pub use brokers::connection::Mqtt;
 pub use bytes::Bytes;
 pub use client::Client;
 pub use cluster::{Cluster, Leader};
+// Without `no_inline`, rustdoc lists these names although they are hidden.
+#[doc(no_inline)]
 #[doc(hidden)]
 pub use compat::*;
 #[doc(inline)]

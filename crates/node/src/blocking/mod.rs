@@ -21,12 +21,14 @@
 //!
 //! For anything that this module does not wrap, pass the async call to [`RaftNode::block_on`].
 
+// This comes first in the API reference: see `lib.rs`.
+mod node;
+
 mod changes;
 mod driver;
 mod kv;
 mod leadership;
 mod messaging;
-mod node;
 
 pub use self::changes::{PresenceChanges, Watch};
 pub use self::kv::Kv;

@@ -19,6 +19,8 @@ use crate::state::command::Command;
 impl RaftNode {
     /// Runs `work` whenever this node is the leader, until the work returns or the node is shut down.
     ///
+    /// The call waits for the lead. The `try` in its name means that the work can fail, as in `try_for_each`.
+    ///
     /// If the node loses the lead, the future is dropped at its next `.await`, and `work` is called again when the node
     /// next leads. Work that checks [`Leadership::is_stop_requested`] can finish its step before a planned hand-over.
     ///
@@ -26,8 +28,8 @@ impl RaftNode {
     /// # async fn example(node: raft_over_mqtt::RaftNode) -> std::io::Result<()> {
     /// node.try_lead(async |leadership| {
     ///     while !leadership.is_stop_requested() {
-    ///         let reading = tokio::task::spawn_blocking(|| std::fs::read("/dev/meter")).await??;
-    ///         node.messaging().publish("meter", reading).await?;
+    ///         let read = tokio::task::spawn_blocking(|| std::fs::read("/dev/meter"));
+    ///         node.messaging().publish("meter", read.await??).await?;
     ///     }
     ///     Ok(())
     /// })
@@ -45,7 +47,8 @@ impl RaftNode {
     ///
     /// ```compile_fail,E0308
     /// # async fn example(node: raft_over_mqtt::RaftNode) -> std::io::Result<()> {
-    /// node.try_lead(async |_| Ok(tokio::task::spawn_blocking(|| std::fs::write("/dev/valve", "1")).await?)).await
+    /// let write = || std::fs::write("/dev/valve", "1");
+    /// node.try_lead(async |_| Ok(tokio::task::spawn_blocking(write).await?)).await
     /// # }
     /// ```
     ///

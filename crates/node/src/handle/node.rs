@@ -27,12 +27,18 @@ use crate::timeout::Timeout;
 /// Create one with [`elect`](Self::elect), and pass the work that only one node may do to
 /// **[`try_lead`](Self::try_lead)**. Clones are handles to the same node, which shuts down when the last of them is dropped.
 ///
+/// A node also offers [messaging](Self::messaging), [presence](Self::presence_manager), [keys](#reading-and-writing-keys),
+/// its [status](#status-and-metrics) and a [health check](Self::health).
+///
 /// ```no_run
 /// use raft_over_mqtt::RaftNode;
 ///
 /// # async fn example() -> raft_over_mqtt::Result<()> {
 /// let node = RaftNode::elect("mqtt://127.0.0.1", "gw-1")?.metric(10.0).start().await?;
-/// node.try_lead(async |_| node.messaging().publish("news", "one node at a time gets here").await).await?;
+/// node.try_lead(async |_| {
+///     node.messaging().publish("news", "one node at a time gets here").await
+/// })
+/// .await?;
 /// node.shutdown().await
 /// # }
 /// ```

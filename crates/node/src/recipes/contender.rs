@@ -225,32 +225,6 @@ impl Session {
 ///
 /// See [`coordination`](crate::coordination), which also has locks.
 impl Kv {
-    /// Returns the TTL with which an election fails over within the failover time of this
-    /// [node](crate::NodeBuilder::failover) or [client](crate::Mqtt::failover). Without a failover time, it is 5 s.
-    pub fn election_ttl(&self) -> Duration {
-        self.failover.map_or(ELECTION_TTL, Failover::claim_ttl)
-    }
-
-    /// Returns a [`Contender`] for a lock or an election. If this process dies, the others wait for at most `ttl`.
-    pub fn contend(&self, claim: Claim, ttl: Duration) -> Contender {
-        let renewals = match (&claim, self.failover) {
-            (Claim::Election { .. }, Some(failover)) => failover.claim_renewals(ttl),
-            _ => RENEWALS,
-        };
-        Contender {
-            kv: self.clone(),
-            claim,
-            ttl,
-            ttl_follows_link: false,
-            renewals,
-            candidate: None,
-            retries: true,
-            session: None,
-            has_failed: false,
-            grant_timeouts: 1,
-        }
-    }
-
     /// Runs `work` while this process is the winner of a named election.
     ///
     /// The work starts when the election is won. If the win is no longer guaranteed, the future is dropped and the
@@ -323,6 +297,32 @@ impl Kv {
         let (name, value) = (name.to_owned(), candidate.machine().into());
         let contender = self.contend(Claim::Election { name, value }, ttl);
         contender.as_candidate(candidate).while_held(work).await
+    }
+
+    /// Returns the TTL with which an election fails over within the failover time of this
+    /// [node](crate::NodeBuilder::failover) or [client](crate::Mqtt::failover). Without a failover time, it is 5 s.
+    pub fn election_ttl(&self) -> Duration {
+        self.failover.map_or(ELECTION_TTL, Failover::claim_ttl)
+    }
+
+    /// Returns a [`Contender`] for a lock or an election. If this process dies, the others wait for at most `ttl`.
+    pub fn contend(&self, claim: Claim, ttl: Duration) -> Contender {
+        let renewals = match (&claim, self.failover) {
+            (Claim::Election { .. }, Some(failover)) => failover.claim_renewals(ttl),
+            _ => RENEWALS,
+        };
+        Contender {
+            kv: self.clone(),
+            claim,
+            ttl,
+            ttl_follows_link: false,
+            renewals,
+            candidate: None,
+            retries: true,
+            session: None,
+            has_failed: false,
+            grant_timeouts: 1,
+        }
     }
 }
 

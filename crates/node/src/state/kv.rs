@@ -40,7 +40,12 @@ const TTL_COMMITS: u32 = 7;
 
 /// A handle to the replicated key-value store.
 ///
-/// Cloning is cheap. A handle that comes from a node keeps that node running.
+/// Get one from [`RaftNode::kv`](crate::RaftNode::kv) or [`Client::kv`](crate::Client::kv). Cloning is cheap. A handle that
+/// comes from a node keeps that node running.
+///
+/// Most programs only [write](#writing-keys), [read and watch](#reading-and-watching-keys) keys. The other methods are for
+/// [leases](#leases), [named elections](#running-work-under-a-named-election) and
+/// [operating services](#services-listing-moving-and-stopping).
 ///
 /// A write whose future is dropped is not sent again, but a copy that is on its way may still be applied. The leader's work
 /// should therefore write through [`Leadership::kv`](crate::Leadership::kv).
@@ -158,10 +163,10 @@ impl Asks {
 
 /// # Writing keys
 impl Kv {
-    /// Sets a key.
+    /// Sets a key, and returns once a majority has it on disk.
     ///
     /// # Errors
-    /// As [`Kv::propose`].
+    /// See [`Kv::propose`].
     pub async fn put(&self, key: impl Into<Bytes>, value: impl Into<Bytes>) -> Result<Written> {
         self.put_with(key, value, None).await
     }

@@ -3,7 +3,7 @@
 //! [`Kv`](crate::kv::Kv) turns each call into a command for the task of a node or client, and waits for the answer. The
 //! store itself is in the `replica` crate.
 
-// These come first in the API reference: see `lib.rs`.
+// This comes first in the API reference: see `lib.rs`.
 pub(crate) mod kv;
 
 pub(crate) mod agreed;
