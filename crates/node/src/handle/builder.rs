@@ -126,7 +126,7 @@ impl RaftNode {
     /// Once the program stores keys, nodes that are [shut down](RaftNode::shutdown) pass their votes on,
     /// but crashes need a majority of the voters, or one of two that saw the other fail. A new node waits for those keys
     /// if the broker, a peer or this machine's default directories show them. [`take_over`](RaftNode::take_over) ends
-    /// either wait.
+    /// either wait. If all nodes that had the keys return with empty directories, they warn and start without keys.
     ///
     /// The first leader comes after about 5 s, because a leader that is cut off may work for that long. Give all nodes
     /// the same [`failover`](NodeBuilder::failover) time, or none. A node that meets a member with too short a time logs

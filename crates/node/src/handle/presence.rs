@@ -18,7 +18,7 @@ use crate::state::agreed::AgreedMembers;
 ///
 /// Created by [`RaftNode::presence_manager`](crate::RaftNode::presence_manager). A node is online from the time it
 /// announces itself until its broker session ends or it stops answering. While this node has no connection, the view
-/// stays as it last was.
+/// stays as it last was. A broker that shuts down may first publish the wills of all nodes, which then depart.
 #[derive(Clone, Debug)]
 pub struct PresenceManager {
     pub(crate) shared: Arc<Shared>,
