@@ -16,6 +16,8 @@ unpack() {
   mkdir -p "$baseline"
   git archive "$release" | tar -x -C "$baseline"
   unhide "$baseline/crates/node/src/lib.rs"
+  # This module was released as internal to our own crates, with the notice that it may change.
+  sed -i 's/^pub mod __private;/#[doc(hidden)] &/' "$baseline/crates/node/src/lib.rs"
 }
 
 # cargo-semver-checks takes a hidden item for a removed one, but released items keep working when we hide them. So it
