@@ -231,6 +231,8 @@ pub(super) struct Pace {
     leader: Option<NodeKey>,
     since: Time,
     changes: Vec<Time>,
+    /// The process has stored a leader's entries. If it lost that leader in the same step, `leader` never shows it.
+    pub(super) has_followed: bool,
     was_cut_off: bool,
     outage_until: Time,
     /// An outage has brought the present leader.
@@ -242,7 +244,8 @@ impl Pace {
         if leader.is_none() || leader == self.leader {
             return;
         }
-        self.is_by_outage = self.leader.is_some() && now < self.outage_until;
+        let had_leader = self.leader.is_some() || self.has_followed;
+        self.is_by_outage = had_leader && now < self.outage_until;
         if self.leader.is_some() && !self.is_by_outage {
             self.changes.push(now);
         }

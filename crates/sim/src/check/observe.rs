@@ -280,10 +280,13 @@ impl World {
         let proposals = h.proposals(&persist.entries, &self.judges[h.cluster].logs, self.now);
         let (before, cut) = h.seen.log.take(&persist.entries);
         let (raft, last) = (h.replica().and_then(Replica::raft), h.seen.log.last());
+        let follows = raft.is_some_and(|raft| raft.role() == raft::Role::Follower);
         if raft.is_some_and(|raft| raft.role() == raft::Role::Candidate && raft.term() == last.term)
         {
             h.seen.unsent = Some(last);
         }
+        // Each founder writes the entry of term 1 by itself.
+        h.seen.pace.has_followed |= follows && last.term > Term(1);
         let at = At::new(self.now, host, &h.name);
         let entries = persist.entries.clone();
         let fact = Fact::Took {
