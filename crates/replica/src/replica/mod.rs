@@ -526,7 +526,7 @@ impl Replica {
         // The agreed list may have added presence events.
         self.look_for_workers();
         for event in self.presence.take_events() {
-            self.note_stopped_voter(&event);
+            self.track_stops(&event);
             if let (Some(pair), PresenceEvent::Departed(node)) = (&mut self.pair, &event) {
                 pair.on_departed(node.key);
             }

@@ -1,6 +1,6 @@
 //! Processes come and go under new names, and no operator helps.
 
-use super::fleet::{Fleet, NAMES, elect};
+use super::fleet::{Fleet, NAMES, SECOND, elect};
 use super::replicas::three_replicas;
 use super::world::name;
 use crate::{Config, Input, Interest, Storage};
@@ -65,6 +65,39 @@ fn a_key_outlasts_rollouts_however_the_processes_end() {
             fleet.run(8);
             assert_eq!(fleet.has(new, "door"), Ok(true), "{}", fleet.describe());
         }
+    }
+}
+
+#[test]
+fn a_restarted_node_soon_has_its_vote_and_the_leader_reports_a_problem_until_then() {
+    let is_healthy = |fleet: &Fleet| {
+        fleet.leaders().iter().any(|leader| {
+            let replica = &fleet.world.node(leader).replica;
+            let has_no_problem = replica.facts().report.unwrap().problems.is_empty();
+            replica.active_nodes().len() == 3 && has_no_problem
+        })
+    };
+    for who in OLD {
+        let mut fleet = with_a_key(elect);
+        let round_trips = OLD.map(|node| (node.to_owned(), SECOND / 10));
+        fleet.world.delays.round_trips.extend(round_trips);
+        fleet.run(30);
+        fleet.terminate(&[who]);
+        fleet.world.kill(who);
+        fleet.world.run(SECOND / 5);
+        fleet.world.restart(who);
+        let deadline = fleet.world.now + 3 * SECOND;
+        while !is_healthy(&fleet) {
+            assert!(fleet.world.now < deadline, "{who}: {}", fleet.describe());
+            fleet.step();
+        }
+
+        let leader = fleet.leaders().remove(0);
+        let voters = fleet.world.node(&leader).replica.status().voters;
+        assert_eq!(voters.len(), 3, "{who}: {}", fleet.describe());
+        fleet.world.kill(&leader);
+        let successor = fleet.first_leader(15_000);
+        assert_eq!(fleet.has(&successor, "door"), Ok(true), "{who}");
     }
 }
 

@@ -29,13 +29,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use protocol::name::Metric;
-use protocol::wire::{Ancestry, Change, MemberOperation, Operation};
-use raft::{ChangeId, Configuration, Follower, MemberChange, NodeKey, Raft, Time};
+use protocol::wire::{Ancestry, Change, MemberOperation, Operation, Problem};
+use raft::{ChangeId, Configuration, Follower, MemberChange, Members, NodeKey, Raft, Time};
 
 use crate::client::requests::Token;
 use crate::pair::Pair;
 use crate::presence::{ActiveNode, OBSERVER, PresenceEvent};
 use crate::replica::serve::asked::{Asked, Origin};
+use crate::replica::status::WITNESS;
 use crate::replica::{Autopilot, Effect, Phase, Replica, TransferReason};
 
 /// To how many voters a cluster grows by itself.
@@ -691,12 +692,36 @@ impl Replica {
                 .is_some_and(|raft| raft.configuration().all_members().any(stays))
     }
 
-    /// Takes note of a voter that has gone. Its will may overtake its farewell, and its network be down before it stops,
-    /// so any end counts.
-    pub(crate) fn note_stopped_voter(&mut self, event: &PresenceEvent) {
-        if matches!(event, PresenceEvent::Departed(node) if self.is_voter(node.key)) {
-            self.growth.voter_stopped_at = Some(self.now);
+    /// Tracks which voters have stopped, and which have started again.
+    pub(crate) fn track_stops(&mut self, event: &PresenceEvent) {
+        match event {
+            // A voter's will may overtake its farewell, or its network go down before it stops, so any end counts.
+            PresenceEvent::Departed(node) if self.is_voter(node.key) => {
+                self.growth.voter_stopped_at = Some(self.now);
+            }
+            PresenceEvent::Arrived(node) => drop(self.growth.farewells.remove(&node.key)),
+            PresenceEvent::Departed(_) | PresenceEvent::Changed(_) => {}
         }
+    }
+
+    /// The problem that a leader reports while three nodes are online and fewer have a vote, as in a rollout.
+    pub(crate) fn missing_vote(&self) -> Option<Problem> {
+        let raft = self.raft.as_ref()?;
+        let configuration = raft.committed_configuration()?;
+        let is_weak = |voters: &Members| (1..3).contains(&voters.len());
+        let others = self.presence.active();
+        let others = others.filter(|node| node.role != OBSERVER && node.role != WITNESS);
+        let is_missing = raft.leads()
+            && self.shrinks_with_nodes()
+            && self.most_voters() >= 3
+            && (is_weak(&configuration.voters) || is_weak(&configuration.outgoing))
+            && others.count() >= 2;
+        is_missing.then(|| {
+            Problem::new(
+                "a third node is online, but has no vote yet",
+                "wait a few seconds before you stop another node",
+            )
+        })
     }
 
     fn is_shut_down_with_others(&self) -> bool {

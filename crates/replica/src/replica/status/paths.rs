@@ -207,8 +207,10 @@ impl Replica {
     }
 
     pub(super) fn report(&self) -> NodeReport {
+        let troubles = self.troubles();
+        let problems = troubles.iter().map(Trouble::problem);
         NodeReport {
-            problems: self.troubles().iter().map(Trouble::problem).collect(),
+            problems: problems.chain(self.missing_vote()).collect(),
             machine: self.site.machine,
             brokers: self.board.brokers.len() as u8,
             connected: self.connected_brokers(),
