@@ -390,8 +390,8 @@ export interface ElectionOptions extends Omit<LockOptions, 'permits'> {
   /** Of the fit standbys the one with the highest wins; 100 by default. */
   priority?: number;
   /**
-   * The service moves to a higher priority once that has been fit for so many milliseconds. By default it stays.
-   * A candidate that keeps crashing waits longer.
+   * The time in milliseconds for which a standby with a higher priority must be fit before the service moves to it.
+   * By default the service stays. A candidate that keeps crashing waits longer.
    */
   failback?: number;
   /** The service stays listed, as down, when its last candidate has gone, until `mqraft service remove`. */
@@ -594,8 +594,8 @@ export class RaftNode extends State<NodeEvents> {
    * Gives up its locks and elections, hands the lead over if it has it, and stops. It first sends what was published,
    * unless the broker is away.
    *
-   * It waits up to 10 s for a consumer's running handler and for the work of {@link tryLead}, and up to 2 s for that of
-   * {@link whileElected}. A signal does not wait for the work of `tryLead`, so call this from your own listener if that
+   * A consumer's running handler and the work of {@link tryLead} get 10 s to finish, and the work of
+   * {@link whileElected} gets 2 s. A signal does not wait for the work of `tryLead`, so call this from your own listener if that
    * work has to clean up.
    */
   stop(): Promise<void>;

@@ -88,7 +88,7 @@ impl ConsumeOptions {
 
     /// Passes the broker's retained messages to the handler first, each time that the consumer begins on a node.
     ///
-    /// They have [`Message::retained`](super::Message::retained) set. The backlog follows, and can be older than they are.
+    /// [`Message::retained`](super::Message::retained) is set on these messages. The backlog follows, and may contain older ones.
     pub fn retained(mut self, is_on: bool) -> ConsumeOptions {
         self.retained = is_on;
         self
@@ -102,8 +102,8 @@ impl ConsumeOptions {
 
     /// Retains `online` on this topic while the consumer runs on some node, and `offline` otherwise.
     ///
-    /// It is `offline` from when one leader's connection ends until the next one begins. If the broker crashes, the
-    /// topic is right again once a node leads.
+    /// The topic reads `offline` between one leader's connection and the next. After a crash of the broker, its value
+    /// may be wrong until a node leads.
     pub fn availability(mut self, topic: impl Into<String>) -> ConsumeOptions {
         self.availability = Some(topic.into());
         self

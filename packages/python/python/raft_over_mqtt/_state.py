@@ -488,9 +488,9 @@ class State(Kv):
     ) -> Candidate:
         """Make a candidate of the service `name`, which `mqraft service` lists and moves. It does not stand yet.
 
-        Of the fit standbys the one with the highest `priority` wins, 100 by default. With `failback` the service moves
-        to a higher priority once that has been fit for so many seconds. A candidate that keeps crashing waits longer.
-        A `permanent` service stays listed, as down, when its last candidate has gone.
+        Of the fit standbys the one with the highest `priority` wins, 100 by default. The service moves to a standby
+        with a higher priority once that standby has been fit for `failback` seconds. A candidate that keeps crashing
+        waits longer. A `permanent` service stays listed, as down, when its last candidate has gone.
         """
         candidacy = {"priority": priority, "failback": milliseconds(failback), "permanent": permanent}
         made = await self._ask("candidate", machine=machine, **candidacy)
