@@ -3,7 +3,7 @@
 use super::fleet::{Fleet, NAMES, SECOND, elect};
 use super::replicas::three_replicas;
 use super::world::name;
-use crate::{Config, Input, Interest, Storage};
+use crate::{Config, Input, Interest, Plan, Storage};
 
 const OLD: [&str; 3] = ["a", "b", "c"];
 const NEW: [&str; 3] = ["d", "e", "f"];
@@ -99,6 +99,38 @@ fn a_restarted_node_soon_has_its_vote_and_the_leader_reports_a_problem_until_the
         let successor = fleet.first_leader(15_000);
         assert_eq!(fleet.has(&successor, "door"), Ok(true), "{who}");
     }
+}
+
+#[test]
+fn only_a_third_node_that_wants_a_vote_is_a_problem() {
+    let has_problem = |fleet: &Fleet| {
+        let mut nodes = fleet.world.nodes.values();
+        nodes.any(|node| !node.replica.facts().report.unwrap().problems.is_empty())
+    };
+    let mut fleet = Fleet::electing().with(&["a", "b"]);
+    fleet.configure = |config| config.plan = Plan::Voters(Vec::new());
+    fleet.start("observer");
+    fleet.run(10);
+    assert_eq!(fleet.world.node("a").replica.active_nodes().len(), 3);
+    assert!(!has_problem(&fleet), "{}", fleet.describe());
+
+    let round_trips = OLD.map(|node| (node.to_owned(), SECOND / 10));
+    fleet.world.delays.round_trips.extend(round_trips);
+    fleet.configure = elect;
+    fleet.start("c");
+    let deadline = fleet.world.now + 20 * SECOND;
+    while fleet.world.node("a").replica.status().voters.len() < 3 {
+        assert!(fleet.world.now < deadline, "{}", fleet.describe());
+        let has_caught_up = fleet.world.node("c").replica.status().voters.len() == 2;
+        assert!(
+            has_problem(&fleet) || !has_caught_up,
+            "{}",
+            fleet.describe()
+        );
+        fleet.step();
+    }
+    fleet.run(2);
+    assert!(!has_problem(&fleet), "{}", fleet.describe());
 }
 
 #[test]

@@ -704,18 +704,21 @@ impl Replica {
         }
     }
 
-    /// The problem that a leader reports while three nodes are online and fewer have a vote, as in a rollout.
+    /// The problem of a cluster in which three nodes could vote and fewer do, as in a rollout.
+    ///
+    /// The leader reports it for members. It cannot tell a newcomer from an observer, so a newcomer reports it too.
     pub(crate) fn missing_vote(&self) -> Option<Problem> {
         let raft = self.raft.as_ref()?;
-        let configuration = raft.committed_configuration()?;
+        let committed = raft.committed_configuration()?;
         let is_weak = |voters: &Members| (1..3).contains(&voters.len());
-        let others = self.presence.active();
-        let others = others.filter(|node| node.role != OBSERVER && node.role != WITNESS);
-        let is_missing = raft.leads()
+        let could_vote =
+            |node: &&ActiveNode| raft.configuration().is_member(node.key) && node.role != WITNESS;
+        let is_missing = (raft.leads() || self.is_to_join())
+            && self.grows()
             && self.shrinks_with_nodes()
             && self.most_voters() >= 3
-            && (is_weak(&configuration.voters) || is_weak(&configuration.outgoing))
-            && others.count() >= 2;
+            && (is_weak(&committed.voters) || is_weak(&committed.outgoing))
+            && self.presence.active().filter(could_vote).count() >= 2;
         is_missing.then(|| {
             Problem::new(
                 "a third node is online, but has no vote yet",
