@@ -137,7 +137,7 @@ impl Place {
                 for_shell(id)
             )));
         }
-        // The table of docs/operations.md, "Form a cluster without a list".
+        // The numbers of voters in docs/internals/clusters.md, "How votes move".
         let is_pair = !is_witness && (layer.is_broker_tiebreaker() || layer.fence.is_some());
         let wanted = match facts.nodes.len() {
             0..=2 => 1 + usize::from(is_pair),
