@@ -90,9 +90,12 @@ function checkOnlyOptions(second) {
   }
 }
 
-/** @param {unknown} work */
-function checkWork(work) {
-  if (typeof work !== 'function') throw wrong(`the work must be a function, not ${kindOf(work)}`);
+/**
+ * @param {unknown} work
+ * @param {string} [what] The argument, as the error names it.
+ */
+function checkWork(work, what = 'the work') {
+  if (typeof work !== 'function') throw wrong(`${what} must be a function, not ${kindOf(work)}`);
 }
 
 /** @param {unknown} encoding */

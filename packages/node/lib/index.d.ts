@@ -531,6 +531,7 @@ export interface Status {
 export interface ActiveNode {
   name: string;
   role: string;
+  /** It is `1e307` while the node steps down or stops, and `1e308` while its work has failed. */
   metric: number;
   tags: Record<string, string>;
 }

@@ -306,7 +306,7 @@ class RaftNode extends State {
 
   /** Calls `handler(message, out)` for each message while this node leads. If it throws, another node takes over. */
   async consume(name, filters, handler, options) {
-    checkWork(handler);
+    checkWork(handler, 'the handler, after the name and the filters,');
     if (options?.batch !== undefined) throw wrong('`consume` takes one message at a time: call `consumeBatches`');
     const single = ([message], out) => handler(message, out);
     await consume(this, name, filters, single, { ...known(options, CONSUME_OPTIONS), batch: 1 });
@@ -314,7 +314,7 @@ class RaftNode extends State {
 
   /** Like `consume`, but passes all waiting messages to one call, up to the option `batch`. */
   async consumeBatches(name, filters, handler, options) {
-    checkWork(handler);
+    checkWork(handler, 'the handler, after the name and the filters,');
     await consume(this, name, filters, handler, known(options, ['batch', ...CONSUME_OPTIONS]));
   }
 

@@ -300,6 +300,7 @@ test('an argument of the wrong kind is refused, and nothing is done', async () =
     [() => a.watch('x', { current: true, from: 1 }).next(), /not both/],
     [() => a.whileLeader(Promise.resolve()), /must be a function, not a Promise/],
     [() => a.whileElected('x', () => {}), /must be a function, not undefined/],
+    [() => a.consume('x', () => {}), /the handler, after the name and the filters, must be a function/],
     [async () => (await a.candidate('x', 'a')).setUnfit(false), /`setFit\(\)`/],
     [() => a.txn([[], [{ put: 'x', value: 'z' }]]), /must be an object, not an Array/],
     [() => a.request({ op: 'cas', key: 'x', expected: 'y', value: 1 / 0 }), /`value` cannot be infinite/],

@@ -109,7 +109,7 @@ impl Changes {
             }
             _ => {
                 return Err(refused(
-                    "can only put, delete, add, and compare and swap, without leases",
+                    "can only put, delete, add, and compare and swap, without leases or `txn`",
                 ));
             }
         };

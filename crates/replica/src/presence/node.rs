@@ -15,7 +15,7 @@ pub struct ActiveNode {
     pub role: String,
     /// The term that the node last reported.
     pub term: u64,
-    /// The node's metric.
+    /// The node's metric. It is `1e307` while the node steps down or stops, and `1e308` while its work has failed.
     pub metric: Metric,
     /// The node's tags.
     pub tags: Tags,

@@ -75,7 +75,10 @@ class Status:
 
 @dataclass(frozen=True)
 class ActiveNode:
-    """A node that is there."""
+    """A node that is online.
+
+    Its `metric` is `1e307` while it steps down or stops, and `1e308` while its work has failed.
+    """
 
     name: str
     role: str

@@ -119,7 +119,7 @@ impl Replica {
             None => (
                 "missing",
                 "runs nowhere, since the leader does not have it",
-                "start it on every node, or if you no longer need it or its messages, call `remove_consumer`",
+                "start it on every node, and give different programs different cluster names. If you no longer need it or its messages, call `remove_consumer`",
             ),
             Some((_, true)) => (
                 "failed",
