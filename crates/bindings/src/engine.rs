@@ -174,7 +174,7 @@ impl Engine {
             task.abort();
         }
         let handles = std::mem::take(&mut *lock(&self.inner.handles.0)).into_values();
-        let is_claim = |handle: &Handle| matches!(handle, Handle::Claim(_) | Handle::Consumer(_));
+        let is_claim = |handle: &Handle| matches!(handle, Handle::Claim(_));
         let (claims, others): (Vec<Handle>, Vec<Handle>) = handles.partition(is_claim);
         let deadline = Instant::now() + patience;
         // A lock is released through its node or client.
@@ -187,7 +187,10 @@ impl Engine {
         for handle in handles {
             let done = done.clone();
             self.runtime.spawn(async move {
-                let _ = handle.end().await;
+                match handle {
+                    Handle::Consumer(consumer) => consumer.finish().await,
+                    other => drop(other.end().await),
+                }
                 drop(done);
             });
         }

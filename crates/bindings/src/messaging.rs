@@ -166,6 +166,15 @@ impl Consumer {
         }
     }
 
+    /// Ends the consumer once the last handler's result is committed. Its node must be shutting down.
+    ///
+    /// That is so when the task ends, or makes another delivery, which the exiting program no longer takes.
+    pub(crate) async fn finish(&self) {
+        let mut events = self.events.lock().await;
+        while lock(&self.current).is_none() && events.recv().await.is_some() {}
+        self.end().await;
+    }
+
     pub(crate) async fn end(&self) {
         self.stop.send_replace(());
         self.stop.closed().await;
