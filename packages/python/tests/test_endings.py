@@ -141,6 +141,26 @@ def test_a_failed_publish_keeps_the_message_unless_the_handler_caught_the_error(
     assert all(isinstance(task.exception(), OptionError) for task in tasks)
 
 
+@pytest.mark.parametrize("exactly_once", [False, True])
+def test_a_write_that_the_handler_did_not_await_is_made(cluster, tmp_path, exactly_once):
+    def handle(message, out):
+        out.kv.add("count")
+        out.kv.put(message.payload, "seen")
+
+    async def main():
+        async with RaftNode(**cluster, id="a", voters=["a"], data_dir=tmp_path) as node:
+            topic = f"forgotten/{exactly_once}"
+            consumer = asyncio.create_task(node.consume("test", topic, handle, exactly_once=exactly_once))
+            await anext(node.watch(RECORD, current=True))
+            for payload in ("first", "last"):
+                await node.publish(topic, payload)
+            await anext(node.watch("last", current=True))
+            assert await node.get("count") == b"2"
+        await consumer
+
+    asyncio.run(asyncio.wait_for(main(), 60))
+
+
 TERMINATED = """
 import asyncio, os, signal, sys
 import raft_over_mqtt, raft_over_mqtt.sync
@@ -157,15 +177,43 @@ asyncio.run(main()) if api == "async" else raft_over_mqtt.sync.RaftNode(**option
 """
 
 
-def test_sigterm_lets_the_running_handler_finish_and_starts_no_other(own_broker, tmp_path):
+def publish_when_subscribed(broker, count):
     def publish():
-        with sync.RaftClient(own_broker.url, insecure=True, request_timeout=60) as client:
+        with sync.RaftClient(broker.url, insecure=True, request_timeout=60) as client:
             until("the subscription", lambda: client.get(RECORD), 60)
-            for number in range(3):
+            for number in range(count):
                 client.publish("in", str(number))
 
     threading.Thread(target=publish, daemon=True).start()
+
+
+def test_sigterm_lets_the_running_handler_finish_and_starts_no_other(own_broker, tmp_path):
+    publish_when_subscribed(own_broker, 3)
     for number, api in enumerate(["async", "sync", "async"]):
         command = [sys.executable, "-c", TERMINATED, api, own_broker.url, tmp_path / "a"]
         ended = subprocess.run(command, stdout=subprocess.PIPE, text=True, timeout=60, check=False)
         assert (ended.returncode, ended.stdout) == (-signal.SIGTERM, f"{number}\n")
+
+
+TERMINATED_BEFORE_THE_COMMIT = """
+import os, signal, subprocess, sys
+from raft_over_mqtt.sync import RaftNode
+broker, broker_pid, folder = sys.argv[1:]
+def handle(message, out):
+    # The commit waits until the broker has accepted the publish, as it would for a distant one.
+    os.kill(int(broker_pid), signal.SIGSTOP)
+    out.publish("out", message.payload)
+    print(message.payload.decode(), out.kv.add("count"), flush=True)
+    subprocess.Popen(f"sleep 0.3; kill -CONT {broker_pid}", shell=True)
+    os.kill(os.getpid(), signal.SIGTERM)
+node = RaftNode(broker=broker, id="a", voters=["a"], insecure=True, data_dir=folder)
+node.consume("test", "in", handle, exactly_once=True)
+"""
+
+
+def test_sigterm_waits_for_the_commit_of_a_finished_handler(own_broker, tmp_path):
+    publish_when_subscribed(own_broker, 3)
+    command = [sys.executable, "-c", TERMINATED_BEFORE_THE_COMMIT, own_broker.url, str(own_broker.process.pid)]
+    for number in range(3):
+        ended = subprocess.run([*command, tmp_path / "a"], stdout=subprocess.PIPE, text=True, timeout=60, check=False)
+        assert (ended.returncode, ended.stdout) == (-signal.SIGTERM, f"{number} {number + 1}\n")

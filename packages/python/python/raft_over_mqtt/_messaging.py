@@ -10,9 +10,9 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
 from typing import TYPE_CHECKING, Any
 
 from ._bridge import Asked, Bridge
-from ._calls import Calls
+from ._calls import Calls, HandlerKv
 from ._handlers import handlers
-from ._kv import FencedKv, Kv
+from ._kv import Kv
 from ._message import Message, Properties, message_of, native_keywords, reply_to
 
 if TYPE_CHECKING:
@@ -92,9 +92,9 @@ class Output:
         self._delivery = {"on": consumer, "delivery": event["delivery"]}
         #: The leader's fencing token.
         self.token: int = event["token"]
-        self._calls = calls = Calls()
+        self._calls = Calls()
         #: The keys, with writes that are refused once the lead is lost.
-        self.kv: Kv = FencedKv(lambda op, **request: calls.track(ask_node(op, **request)), self._delivery)
+        self.kv: Kv = HandlerKv(self._calls, ask_node, self._delivery)
 
     @property
     def is_active(self) -> bool:
