@@ -121,4 +121,26 @@ describe('how work ends', { concurrency: true, timeout: 120_000 }, () => {
     }
     await published;
   });
+
+  test('SIGTERM waits for the commit of a handler that has finished', async (t) => {
+    const { url, pid } = await mosquitto();
+    const options = JSON.stringify({ ...(await nodeOptions('commit')), broker: url });
+    // The commit waits until the paused broker has accepted the publish, as it would for a distant one.
+    const program = `require('node-raft-over-mqtt').RaftNode.start(${options})
+      .then((node) => node.consume('test', 'commit', async ({ payload }, out) => {
+        process.kill(${pid()}, 'SIGSTOP');
+        await out.publish('out', payload);
+        console.log(payload + ' ' + await out.kv.add('count'));
+        require('node:child_process').exec('sleep 0.3; kill -CONT ${pid()}');
+        process.kill(process.pid, 'SIGTERM');
+      }, { exactlyOnce: true }));`;
+    const client = await RaftClient.connect({ ...(await clientOptions('commit')), broker: url });
+    t.after(() => client.close());
+    const published = publishToConsumer(client, 'commit', 'first', 'second');
+    for (const expected of ['first 1', 'second 2']) {
+      const { ended, texts } = run('-e', [program]);
+      assert.deepEqual([(await ended).signal, texts], ['SIGTERM', [expected]]);
+    }
+    await published;
+  });
 });

@@ -69,8 +69,9 @@ async function mosquitto(...lines) {
     broker.kill('SIGKILL');
     await ended;
   };
+  const save = () => broker.kill('SIGUSR1');
   await start();
-  return { port, url: `mqtt://127.0.0.1:${port}`, start, stop, save: () => broker.kill('SIGUSR1') };
+  return { port, url: `mqtt://127.0.0.1:${port}`, start, stop, save, pid: () => broker.pid };
 }
 
 /** A broker that lets in the clients of these {@link certificates}. */
