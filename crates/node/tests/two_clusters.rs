@@ -31,12 +31,13 @@ fn none_is_leader(nodes: &[RaftNode]) -> bool {
     !nodes.iter().any(RaftNode::is_leader)
 }
 
+fn all_report(nodes: &[RaftNode], text: &str) -> bool {
+    let reports = |node: &RaftNode| node.status().trouble.unwrap_or_default().contains(text);
+    nodes.iter().all(reports)
+}
+
 fn all_are_in_trouble(nodes: &[RaftNode]) -> bool {
-    let met = |node: &RaftNode| {
-        let trouble = node.status().trouble.unwrap_or_default();
-        trouble.contains("with the same name and cluster key")
-    };
-    nodes.iter().all(met)
+    all_report(nodes, "with the same name and cluster key")
 }
 
 /// Each cluster has its leader until a bridge joins the brokers. Then every node of both says that
@@ -55,7 +56,9 @@ async fn a_bridge_between_two_clusters_is_noticed_on_both_sides() {
     until("the end of their claims", &theirs, none_is_leader).await;
     until("our report", &ours, all_are_in_trouble).await;
     until("their report", &theirs, all_are_in_trouble).await;
-    // An early election on a busy machine can change which of the two yields.
+    // The clusters are ranked only when their leaders meet, and an early election can change which of the two yields.
+    let yields = |nodes: &[RaftNode]| all_report(nodes, "takes precedence");
+    until("the ranking", &ours, |ours| yields(ours) != yields(&theirs)).await;
     let (first, value) =
         match tokio::join!(ours[0].put("door", "open"), theirs[0].put("door", "shut")) {
             (Ok(_), Err(raft_over_mqtt::Error::NotYet { .. })) => (&ours, "open"),

@@ -54,6 +54,8 @@ pub(super) struct Handshake {
     was_frozen: bool,
     /// The cluster with keys that this one has yielded to, and its leader then. It counts even while it is offline.
     yielded_to: Option<([u8; 32], Name)>,
+    /// Another cluster ranked first when it last had a leader, and may only be electing the next one.
+    is_outranked: bool,
 }
 
 /// A leader's position towards other clusters.
@@ -230,6 +232,12 @@ impl SplitBrain {
         if self.superior().is_some() || may_have_lost {
             return Some(self.not_while_contested());
         }
+        if self.handshake.is_outranked {
+            return Some(Answer::NotYet(
+                "another cluster of this name takes precedence and may be electing a leader: if this lasts, stop its nodes"
+                    .to_owned(),
+            ));
+        }
         // That cluster may have no leader yet. A first key here would let this one outrank it.
         let (other, ..) = self
             .others
@@ -385,6 +393,11 @@ impl SplitBrain {
                 let since = last + node.queued_proposals;
                 Stance::Yields { term, since }
             }
+        };
+        self.handshake.is_outranked = match self.others.leaders().next() {
+            Some(_) => self.senior().is_some_and(|(_, state)| !state.is_fork),
+            // A cluster without a leader echoes the bid only after the time of an election.
+            None => self.handshake.is_outranked && !self.is_unopposed(node),
         };
     }
 

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use protocol::channel::frame::{FrameError, Header, VERSION};
 use protocol::channel::keys::ClusterId;
+use protocol::wire::{Operation, Transfer, Write};
 use raft::{Durable, NodeKey, Time};
 
 use super::world::{World, cluster_key, name};
@@ -189,7 +190,7 @@ fn two_clusters_of_the_same_names_are_told_apart() {
         }
     }
     let is_written = [&mut sites.here, &mut sites.there].map(|world| {
-        let put = crate::Operation::Write(protocol::wire::Write::put("door", "open"));
+        let put = Operation::Write(Write::put("door", "open"));
         world.ask("a", put, 2 * SECOND).is_ok()
     });
     assert_ne!(is_written[0], is_written[1], "one of them has yielded");
@@ -227,6 +228,78 @@ fn a_new_leader_makes_no_claim_beside_another_cluster() {
         assert!(!is_exclusive(&sites.here));
     }
     assert!(sites.here.leader().is_some());
+}
+
+/// How many writes `there` acknowledges of one every 100 ms.
+fn writes_there(sites: &mut Sites, duration: Duration) -> usize {
+    let end = sites.there.now + duration;
+    let mut tokens = Vec::new();
+    while sites.there.now < end {
+        let put = Operation::Write(Write::put("door", "shut"));
+        tokens.push(sites.there.submit("x", put, 50 * MS));
+        sites.run(100 * MS);
+    }
+    let is_written = |token: &&_| matches!(sites.there.answer("x", **token), Some(Ok(_)));
+    tokens.iter().filter(is_written).count()
+}
+
+/// Holds back the messages of the nodes beside `leader` for so long that it steps down.
+fn stall_followers(world: &mut World, leader: &str) {
+    let until = world.now + 3 * SECOND;
+    let followers = ["a", "b", "c"].into_iter().filter(|who| *who != leader);
+    let stalls = followers.map(|who| (who.to_owned(), until));
+    world.delays.stalled_until.extend(stalls);
+}
+
+fn transfer(world: &mut World, leader: &str) {
+    let from = Some(leader.to_owned());
+    let transfer = Operation::Transfer(Transfer { to: None, from });
+    world.submit(leader, transfer, 5 * SECOND);
+}
+
+/// The cluster that continues would never see such a write.
+#[test]
+fn a_cluster_that_has_yielded_accepts_no_write_while_the_other_elects_a_leader() {
+    let faults = [World::restart, World::kill, stall_followers, transfer];
+    let written = faults.map(|fault| {
+        let mut sites = Sites::formed(&["a", "b", "c"], &["x", "y", "z"]);
+        for who in ["a", "b", "c"] {
+            sites
+                .here
+                .delays
+                .round_trips
+                .insert(who.to_owned(), 100 * MS);
+        }
+        sites.bridge();
+        sites.run(2 * SECOND);
+        let leader = sites.here.leader().expect("a leader");
+        let term = |sites: &Sites| {
+            sites
+                .here
+                .nodes
+                .values()
+                .map(|it| it.replica.status().term)
+                .max()
+        };
+        let before = term(&sites);
+        fault(&mut sites.here, leader.as_str());
+        let written = writes_there(&mut sites, 10 * SECOND);
+        assert!(sites.here.leader().is_some() && term(&sites) > before);
+        written
+    });
+    assert_eq!(written, [0; 4]);
+}
+
+#[test]
+fn a_cluster_that_has_yielded_accepts_writes_once_the_other_has_lost_its_majority() {
+    let mut sites = Sites::formed(&["a", "b", "c"], &["x", "y", "z"]);
+    sites.bridge();
+    sites.run(2 * SECOND);
+    assert_eq!(writes_there(&mut sites, SECOND), 0);
+    sites.here.kill("a");
+    sites.here.kill("b");
+    sites.run(5 * SECOND);
+    assert_eq!(writes_there(&mut sites, SECOND), 10);
 }
 
 /// Frames of a cluster that is gone, played by the broker again and again, are no cluster.
