@@ -171,7 +171,7 @@ impl Replica {
     /// Decides whether idle nodes rank behind the others, and whether this node lacks work.
     pub(crate) fn look_for_workers(&mut self) {
         let has_changed = std::mem::take(&mut self.preference.is_outdated);
-        if has_changed || self.has_news_of_nodes() {
+        if has_changed || self.has_news_of_nodes() || self.is_last_match_gone() {
             self.find_worker();
             self.find_better_offers(has_changed);
         }
@@ -188,6 +188,13 @@ impl Replica {
             (self.preference.lacks_work, self.preference.since) = (lacks_work, self.now);
             self.set_preference(self.preference.metric, self.availability());
         }
+    }
+
+    /// A node that this one does not watch departs through the agreed list, without a presence event.
+    fn is_last_match_gone(&self) -> bool {
+        let better = self.preference.outdone_by.iter().map(|(name, _)| name);
+        let mut matches = better.chain(&self.preference.worker);
+        matches.any(|name| self.presence.get(name).is_none())
     }
 
     fn find_better_offers(&mut self, have_own_changed: bool) {
