@@ -52,7 +52,8 @@ impl SplitBrain {
             self.refounding.on_claim(claim);
         }
         if !claim.is_online() {
-            return self.others.on_end(sender.key, now);
+            let stopped = claim.is_farewell().then(|| claim.process().1);
+            return self.others.on_end(sender.key, stopped, now);
         }
         let ours = sender.name == *node.name || sender.key == node.key;
         if ours {

@@ -95,6 +95,8 @@ struct Contact {
     met_at: Time,
     ask_at: Time,
     gone_at: Time,
+    /// Its process has published a farewell, which unlike a will is proof of its end.
+    has_stopped: bool,
     state: ForeignClusterState,
     announced: Option<Announced>,
 }
@@ -275,18 +277,20 @@ impl Others {
             met_at: now,
             ask_at: now + ASK_INTERVAL,
             gone_at: now + SILENT,
+            has_stopped: false,
             announced: before.and_then(|before| before.announced),
             state,
         };
         self.entry(name, key).contact = Some(contact);
     }
 
-    /// Its session is said to have ended.
-    pub(super) fn on_end(&mut self, key: NodeKey, now: Time) {
+    /// Its session is said to have ended. `stopped` is the process that said so itself.
+    pub(super) fn on_end(&mut self, key: NodeKey, stopped: Option<Incarnation>, now: Time) {
         self.clear_suspicion(key);
         if let Some(contact) = self.contact(key) {
             contact.ask_at = now;
             contact.gone_at = contact.gone_at.min(now + ENDED);
+            contact.has_stopped |= stopped == Some(contact.state.incarnation);
         }
     }
 
@@ -294,7 +298,7 @@ impl Others {
     pub(super) fn on_reconnected(&mut self, now: Time) {
         for contact in self.contacts() {
             contact.ask_at = now;
-            contact.gone_at = now + SILENT;
+            contact.gone_at = now + if contact.has_stopped { ENDED } else { SILENT };
         }
     }
 
@@ -446,9 +450,8 @@ impl Others {
 mod tests {
     use super::*;
 
-    /// Since an earlier bid this cluster may have yielded, and the other one have made claims.
-    #[test]
-    fn only_the_echo_of_the_present_bid_counts() {
+    /// A table with the process 2 of the node 3, which leads and has echoed the bid 7.
+    fn with_leader() -> Others {
         let state = ForeignClusterState {
             has_keys: false,
             cluster: [1; 32],
@@ -467,6 +470,25 @@ mod tests {
         };
         let mut others = Others::default();
         others.meet(&Name::new("x").unwrap(), NodeKey(3), state, Time(0));
+        others
+    }
+
+    /// Since an earlier bid this cluster may have yielded, and the other one have made claims.
+    #[test]
+    fn only_the_echo_of_the_present_bid_counts() {
+        let others = with_leader();
         assert!(others.all_echo(7) && !others.all_echo(8));
+    }
+
+    /// A broker that shuts down publishes the wills of nodes that are alive.
+    #[test]
+    fn after_a_reconnect_only_its_own_farewell_shortens_the_wait_for_a_process() {
+        for (stopped, is_gone) in [(None, false), (Some(1), false), (Some(2), true)] {
+            let mut others = with_leader();
+            let stopped = stopped.map(|byte| Incarnation([byte; 16]));
+            others.on_end(NodeKey(3), stopped, Time(0));
+            others.on_reconnected(Time(0));
+            assert_eq!(others.expire(Time(0) + ENDED), is_gone);
+        }
     }
 }
