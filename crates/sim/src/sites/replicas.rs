@@ -3,7 +3,7 @@
 //! Replicas are replaced under new names and with empty disks, and any connection may land on either broker. The judge of
 //! `elect.rs` checks that no two lead. After the faults, the lead must follow a majority that changes sides.
 
-use replica::Name;
+use replica::{Name, Trouble};
 
 use crate::check::Checker;
 use crate::event::{MS, Micros, SECOND};
@@ -14,6 +14,9 @@ use crate::world::World;
 
 /// How long a majority may take to get a leader, in addition to its failover time.
 const LEADER_BOUND: Micros = 30 * SECOND;
+
+/// How long a node of another cluster still counts after a reconnect, if only its will has told of its end.
+const FOREIGN_SILENCE: Micros = 30 * SECOND;
 
 impl Profile {
     pub(crate) fn with_replicas(self, rng: &mut Rng) -> Profile {
@@ -65,6 +68,10 @@ impl World {
             .skip(first)
             .take(nodes.len() / 2 + 1)
             .collect();
+        let replicas = nodes.iter().filter_map(|host| self.hosts[*host].replica());
+        let has_just_merged = replicas
+            .flat_map(|replica| replica.troubles())
+            .any(|trouble| matches!(trouble, Trouble::TakesIn { .. }));
         self.sites.bridge.cut_until(self.now);
         self.sites.bridge.stays_down = true;
         for host in nodes {
@@ -77,6 +84,9 @@ impl World {
         }
         // The lease from before the partition must not count.
         self.run_until(self.now + self.plan.profile.failover.max(6 * SECOND));
+        if has_just_merged {
+            self.run_until(self.now + FOREIGN_SILENCE);
+        }
         self.await_leader_on(1);
         for side in [0, 1, 0] {
             self.move_majority_to(side);
