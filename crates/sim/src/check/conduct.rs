@@ -381,8 +381,13 @@ impl World {
             let mut hosts = self.hosts.iter();
             let is_double = |h: &Host| matches!(h.kind, Kind::Double(_));
             let is_sender = |h: &&Host| !is_double(h) && h.name.as_str() == from;
-            if let Some(sender) = hosts.find(is_sender) {
-                let key = sender.disk.key;
+            // A stalled link may deliver the frames of a replica that was replaced under another name.
+            let replaced = || {
+                let members = self.hosts[host].replica()?.raft()?.configuration();
+                let mut keys = members.all_members();
+                keys.find(|key| members.name(*key) == Some(from))
+            };
+            if let Some(key) = hosts.find(is_sender).map(|h| h.disk.key).or_else(replaced) {
                 self.hosts[host].seen.leading.heard.insert(key, now);
             }
         }
