@@ -284,7 +284,7 @@ impl Others {
         self.entry(name, key).contact = Some(contact);
     }
 
-    /// Its session is said to have ended. `stopped` is the process that said so itself.
+    /// Handles a node's offline status. `stopped` names the process if the status is a farewell and not a will.
     pub(super) fn on_end(&mut self, key: NodeKey, stopped: Option<Incarnation>, now: Time) {
         self.clear_suspicion(key);
         if let Some(contact) = self.contact(key) {
@@ -450,7 +450,7 @@ impl Others {
 mod tests {
     use super::*;
 
-    /// A table with the process 2 of the node 3, which leads and has echoed the bid 7.
+    /// One foreign leader, with node id 3 and incarnation 2, that has echoed bid 7.
     fn with_leader() -> Others {
         let state = ForeignClusterState {
             has_keys: false,

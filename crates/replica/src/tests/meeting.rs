@@ -230,7 +230,7 @@ fn a_new_leader_makes_no_claim_beside_another_cluster() {
     assert!(sites.here.leader().is_some());
 }
 
-/// How many writes `there` acknowledges of one every 100 ms.
+/// Sends a write to the second cluster every 100 ms, and returns how many it acknowledges.
 fn writes_there(sites: &mut Sites, duration: Duration) -> usize {
     let end = sites.there.now + duration;
     let mut tokens = Vec::new();
@@ -243,7 +243,7 @@ fn writes_there(sites: &mut Sites, duration: Duration) -> usize {
     tokens.iter().filter(is_written).count()
 }
 
-/// Holds back the messages of the nodes beside `leader` for so long that it steps down.
+/// Stalls the followers' links for 3 s, so that the leader loses its quorum and steps down.
 fn stall_followers(world: &mut World, leader: &str) {
     let until = world.now + 3 * SECOND;
     let followers = ["a", "b", "c"].into_iter().filter(|who| *who != leader);
@@ -257,7 +257,7 @@ fn transfer(world: &mut World, leader: &str) {
     world.submit(leader, transfer, 5 * SECOND);
 }
 
-/// The cluster that continues would never see such a write.
+/// Such a write would be lost when the operator retires the cluster that has yielded.
 #[test]
 fn a_cluster_that_has_yielded_accepts_no_write_while_the_other_elects_a_leader() {
     let faults = [World::restart, World::kill, stall_followers, transfer];

@@ -190,7 +190,7 @@ impl Replica {
         }
     }
 
-    /// A node that this one does not watch departs through the agreed list, without a presence event.
+    /// Whether `outdone_by` or `worker` names a node that is offline. Unwatched nodes depart without a presence event.
     fn is_last_match_gone(&self) -> bool {
         let better = self.preference.outdone_by.iter().map(|(name, _)| name);
         let mut matches = better.chain(&self.preference.worker);
