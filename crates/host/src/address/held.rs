@@ -1,6 +1,7 @@
 //! The addresses on the machine that has the claim. Each refresh compares them with the network as it is now, and mends
 //! the difference, whatever has caused it. All of this may wait for the kernel, so it runs on another thread.
 
+use std::cell::Cell;
 use std::io;
 use std::time::Duration;
 
@@ -59,17 +60,24 @@ impl Held {
         let Some(seconds) = allowed() else {
             return Ok(None);
         };
+        // Stays false after a renewal too, since an address may have been skipped.
+        let is_late = Cell::new(false);
+        let is_safe = || {
+            is_late.set(is_late.get() || allowed().is_none_or(|still| still < seconds));
+            !is_late.get()
+        };
         // One that fails does not let the others expire.
         let each = self.addresses.iter_mut();
-        let added: Vec<_> = each.map(|it| it.add(&network, changed, seconds)).collect();
-        match allowed() {
-            Some(still) if still >= seconds => {}
-            // This thread was held up, so the lifetime has begun later than it was chosen.
-            Some(_) => return self.refresh(changed, allowed),
-            None => {
-                let removed = remove(self.addresses.iter().map(|it| &it.address));
-                return removed.map(|()| None).map_err(|error| error.to_string());
+        let added: Vec<_> = each
+            .map(|it| it.add(&network, changed, seconds, is_safe))
+            .collect();
+        // This thread was delayed, so an address was skipped or its lifetime began too late.
+        if !is_safe() {
+            if allowed().is_some() {
+                return self.refresh(changed, allowed);
             }
+            let removed = remove(self.addresses.iter().map(|it| &it.address));
+            return removed.map(|()| None).map_err(|error| error.to_string());
         }
         self.exchange_frames(&network, &added)
             .map_err(|error| format!("cannot announce the address: {error}"))?;
@@ -127,7 +135,13 @@ impl Held {
 }
 
 impl HeldAddress {
-    fn add(&mut self, network: &Network, changed: &Changed, seconds: u32) -> Result<(), String> {
+    fn add(
+        &mut self,
+        network: &Network,
+        changed: &Changed,
+        seconds: u32,
+        is_safe: impl Fn() -> bool,
+    ) -> Result<(), String> {
         let address = &self.address;
         let failed = |why: String| format!("cannot add the address {address}: {why}");
         let interface = network.interface_of(address).map_err(failed)?;
@@ -137,7 +151,7 @@ impl HeldAddress {
                 .map_err(|error| failed(error.to_string()))?;
         }
         let is_new = interface
-            .add(address, seconds)
+            .add(address, seconds, is_safe)
             .map_err(|error| failed(error.to_string()))?;
         if is_new || before.is_none() {
             let again = if before.is_some() { " again" } else { "" };
@@ -201,4 +215,30 @@ pub fn remove<'a>(addresses: impl IntoIterator<Item = &'a Address>) -> io::Resul
             .try_for_each(Assigned::remove)?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_address_is_not_added_if_the_claim_ends_during_the_refresh() {
+        if testkit::rerun_with_empty_network() {
+            return;
+        }
+        let addresses = ["192.0.2.1@lo", "192.0.2.2@lo"].map(|it| it.parse().unwrap());
+        let added = || netlink::list().unwrap().len();
+        // The claim ends once the lifetime is chosen and this many addresses are added.
+        for limit in [0, 1] {
+            let (is_chosen, has_ended) = (Cell::new(false), Cell::new(false));
+            let allowed = || {
+                assert!(added() <= limit, "added after the end of the claim");
+                has_ended.set(has_ended.get() || (is_chosen.replace(true) && added() == limit));
+                (!has_ended.get()).then_some(5)
+            };
+            let refreshed = Held::new(&addresses).refresh(&Changed::default(), allowed);
+            assert!(refreshed.unwrap().is_none());
+            assert_eq!(added(), 0);
+        }
+    }
 }

@@ -144,8 +144,13 @@ impl Network {
 }
 
 impl Interface {
-    /// Adds the address here, or sets its lifetime anew. Returns whether it had to be added.
-    pub(super) fn add(&self, address: &Address, seconds: u32) -> io::Result<bool> {
+    /// Adds the address here or resets its lifetime, as [`Assigned::add`] does. Returns whether it had to be added.
+    pub(super) fn add(
+        &self,
+        address: &Address,
+        seconds: u32,
+        is_safe: impl Fn() -> bool,
+    ) -> io::Result<bool> {
         let (wanted, is_ipv4) = (self.assigned(address, seconds), address.ip.is_ipv4());
         if is_ipv4 && !self.is_set("ipv4", "promote_secondaries") {
             netlink::promote_secondaries(self.link.index)?;
@@ -160,7 +165,7 @@ impl Interface {
         if is_ipv4 && let Some(wrong) = place.take_if(is_wrong) {
             self.addresses[wrong].remove()?;
         }
-        wanted.add()?;
+        wanted.add(is_safe)?;
         if self.own_beside(address).is_none() {
             route::add(wanted)?;
         }

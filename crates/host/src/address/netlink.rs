@@ -161,8 +161,8 @@ impl Assigned {
         is_in(other, self.ip, self.prefix)
     }
 
-    /// Adds it, or sets its lifetime anew.
-    pub(super) fn add(self) -> io::Result<()> {
+    /// Adds it, or resets its lifetime. Fails with `TimedOut` unless `is_safe` holds just before the request is sent.
+    pub(super) fn add(self, is_safe: impl Fn() -> bool) -> io::Result<()> {
         let (mut message, mut lifetimes, mut flags) =
             (self.message(), CacheInfo::default(), AddressFlags::empty());
         lifetimes.ifa_valid = self.seconds;
@@ -177,7 +177,8 @@ impl Assigned {
             AddressAttribute::CacheInfo(lifetimes),
             AddressAttribute::Flags(flags),
         ]);
-        request(
+        request_if(
+            is_safe,
             RTM_NEWADDR,
             NLM_F_ACK | NLM_F_CREATE | NLM_F_REPLACE,
             emit(&message),
@@ -241,6 +242,17 @@ impl Assigned {
 
 /// Sends one request, and returns the messages of the answer. A list that changed meanwhile is `Interrupted`.
 pub(super) fn request(kind: u16, flags: u16, message: Vec<u8>) -> io::Result<Vec<Vec<u8>>> {
+    request_if(|| true, kind, flags, message)
+}
+
+/// Like [`request`], but fails with `TimedOut` unless `is_safe` holds. That is checked last, because a SIGSTOP that arrives
+/// during any earlier system call pauses the thread when that call returns.
+fn request_if(
+    is_safe: impl Fn() -> bool,
+    kind: u16,
+    flags: u16,
+    message: Vec<u8>,
+) -> io::Result<Vec<Vec<u8>>> {
     let socket = socket_with(
         rustix::net::AddressFamily::NETLINK,
         SocketType::RAW,
@@ -255,7 +267,11 @@ pub(super) fn request(kind: u16, flags: u16, message: Vec<u8>) -> io::Result<Vec
     request.finalize();
     let (mut buffer, mut found) = (vec![0; 32 << 10], Vec::new());
     request.serialize(&mut buffer[..request.buffer_len()]);
-    retry_on_intr(|| rustix::io::write(&socket, &buffer[..request.buffer_len()]))?;
+    let bytes = &buffer[..request.buffer_len()];
+    retry_on_intr(|| match is_safe() {
+        true => rustix::io::write(&socket, bytes),
+        false => Err(Errno::TIMEDOUT),
+    })?;
     loop {
         let length = retry_on_intr(|| rustix::io::read(&socket, &mut buffer[..]))?;
         let mut rest = &buffer[..length];
