@@ -33,4 +33,4 @@ grep -q '^ring ' node_modules/node-raft-over-mqtt/LICENSE-THIRD-PARTY.txt
 (cd "$here/../.." && "$folder/node_modules/.bin/biome" check .)
 node_modules/.bin/tsc --noEmit --strict --module nodenext --target es2022 --lib es2023,esnext.disposable types.ts
 [ $# -gt 0 ] || set -- ./*.test.js
-node --test --test-concurrency=1 "$@"
+node --test --test-concurrency=2 "$@"
