@@ -65,7 +65,9 @@ impl Panel {
 #[tokio::test]
 async fn a_request_that_comes_by_two_bridged_brokers_is_done_once() {
     testkit::require_mosquitto!();
-    let (here, there, dir) = (Broker::start(), Broker::start(), testkit::temp_dir());
+    // The test reads Mosquitto's log, so `MQRAFT_TEST_BROKER` must not choose another broker.
+    let mosquitto = || Broker::builder().line("log_type all").start();
+    let (here, there, dir) = (mosquitto(), mosquitto(), testkit::temp_dir());
     let _bridge = Broker::builder().bridge(&here).bridge(&there).start();
     let node = RaftNode::initialize(mqtt(&here.url()).and(mqtt(&there.url())), "gw-1")
         .voters(["gw-1"])
