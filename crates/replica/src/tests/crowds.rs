@@ -110,10 +110,8 @@ impl Site {
 
 #[test]
 fn the_publishes_of_a_start_grow_with_the_number_of_nodes() {
-    let factor = testsize::sized(5, 10);
-    let [few, many] =
-        [20, 20 * factor].map(|nodes| Site::new(nodes, FAST, ranked).settle("the start"));
-    assert!(2 * many.publishes <= 3 * factor * few.publishes);
+    let [few, many] = [20, 200].map(|nodes| Site::new(nodes, FAST, ranked).settle("the start"));
+    assert!(many.publishes <= 15 * few.publishes);
     assert!(many.time <= 2 * few.time);
 }
 

@@ -517,13 +517,12 @@ fn shut_down(plant: &mut Plant, who: &str) {
 
 #[test]
 fn the_brokers_machine_starts_alone_after_both_have_shut_down() {
-    let orders = [
+    for (first, second, gap) in [
         ("a", "b", HOP),
         ("a", "b", 4 * SECOND),
         ("b", "a", HOP),
         ("b", "a", FAILOVER),
-    ];
-    for (first, second, gap) in sample(2, orders) {
+    ] {
         let mut plant = broker_on_a();
         shut_down(&mut plant, first);
         plant.world.run(gap);
