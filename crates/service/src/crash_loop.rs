@@ -38,6 +38,8 @@ pub(super) struct CrashLoops {
     pub(super) streaks: Streaks,
     /// The machine and token of each session that has got the claim, and has announced no end.
     watched: BTreeMap<LeaseId, (String, u64)>,
+    /// The token and machine of the latest of those sessions that has vanished.
+    vanished: Option<(u64, String)>,
     /// This machine's count when the latest pause was set.
     paused_for: u32,
     paused_until: Option<Time>,
@@ -55,6 +57,12 @@ impl CrashLoops {
     pub(super) fn doubt(&self) -> Option<String> {
         let why = |_| format!("its last {} runs ended early", self.paused_for);
         self.paused_until.map(why)
+    }
+
+    /// The machine that got a later claim than the one with this token, and vanished without announcing its end.
+    pub(super) fn vanished_after(&self, token: u64) -> Option<&str> {
+        let (later, machine) = self.vanished.as_ref()?;
+        (*later > token).then_some(machine)
     }
 
     /// Lets this machine be tried at once. Its crashes still count towards the next pause.
@@ -122,6 +130,7 @@ impl CrashLoops {
         self.watched.retain(|lease, (machine, token)| {
             let Some(record) = view.candidates.get(lease) else {
                 count(&mut self.streaks, machine, *token, true);
+                self.vanished = self.vanished.take().max(Some((*token, machine.clone())));
                 return false;
             };
             let mut queue = view.queue.iter();

@@ -117,9 +117,13 @@ for (const [how, crash, text] of [
       const preferred = restart();
       await until('it fails back', () => works(preferred));
       await queued(2);
+      const before = (await service()).last_move?.at_ms;
       crash(preferred);
-      await until('the healthy one works', async () => (await service()).last_move?.to === 'a');
-      assert.match((await service()).last_move.text, text);
+      const move = await until('the healthy one works', async () => {
+        const last = (await service()).last_move;
+        return last?.to === 'a' && last.at_ms !== before && last;
+      });
+      assert.match(move.text, text);
     }
     const preferred = restart();
     await queued(2);

@@ -487,12 +487,14 @@ impl Placement {
                 .as_ref()
                 .is_none_or(|start| start.token <= seen.token)
         };
-        let seen = self
-            .holder
-            .as_ref()
-            .filter(is_last)
-            .map(|seen| &seen.record);
+        let holder = self.holder.as_ref().filter(is_last);
+        let seen = holder.map(|seen| &seen.record);
         let reason = seen.map(|seen| seen.leaving.unwrap_or(MoveReason::Lost));
+        // The machine that the service was to move to can crash before it has recorded its start.
+        let lost_successor = holder
+            .filter(|_| matches!(reason, Some(MoveReason::Failback | MoveReason::Moved)))
+            .and_then(|seen| self.crash_loops.vanished_after(seen.token))
+            .map(|machine| format!("then {}", MoveReason::Lost.in_words(machine)));
         let is_back = reason == Some(MoveReason::Failback)
             || reason == Some(MoveReason::Moved) && (!is_ordered || view.drilling().is_some());
         self.is_on_trial =
@@ -515,6 +517,7 @@ impl Placement {
                 false => seen
                     .filter(|_| has_cause)
                     .and_then(|seen| seen.why.clone())
+                    .or(lost_successor)
                     .or(change),
             },
             keeps_running: self.candidacy.keeps_running,

@@ -118,9 +118,30 @@ fn a_crash_counts_although_no_other_machine_saw_the_start() {
         plant.end_session("b");
         plant.begin_session("a", a);
         plant.settle();
+        assert_eq!(
+            plant.last_move(),
+            "a gave way to a higher priority: then b went down, hung or lost its connection"
+        );
     }
     plant.boot_b();
     assert_eq!(plant.seconds_to_failback(), 61);
+    assert_eq!(plant.last_move(), "a gave way to a higher priority");
+}
+
+#[test]
+fn a_move_says_that_its_target_vanished_before_it_recorded_its_start() {
+    let mut plant = Plant::of(&["a", "b", "c"]);
+    let b = plant.machines.remove("b").unwrap();
+    plant.order(false, Some("b"));
+    plant.machines.insert("b", b);
+    plant.power_off("b");
+    assert_eq!(
+        (&*plant.starts, &*plant.last_move()),
+        (
+            "ac",
+            "an operator moved it from a: then b went down, hung or lost its connection"
+        )
+    );
 }
 
 #[test]
