@@ -242,10 +242,10 @@ impl World {
 
     /// Without a leader, keys are at stake or were, or no machine is empty that may found a cluster.
     fn check_plant_needs_operator(&mut self) {
-        let has_keys = self
-            .hosts
-            .iter()
-            .any(|h| !keys_on(&h.disk, false).is_empty());
+        // No node can know that a write on a wiped disk was never acknowledged.
+        let wiped = self.judges.iter().flat_map(|judge| &judge.graveyard);
+        let mut disks = self.hosts.iter().map(|h| &h.disk).chain(wiped);
+        let has_keys = disks.any(|disk| !keys_on(disk, false).is_empty());
         let has_keys = has_keys || !self.sites.users.written.is_empty();
         let is_empty =
             |host: &usize| self.hosts[*host].disk.formation.is_none() && !self.is_witness(*host);
