@@ -438,6 +438,12 @@ impl Host {
             if has_tiebreaker && is_alone && last.1.all_voters().count() == 2 {
                 continue;
             }
+            // The timeout follows the lease, so it has shrunk since the leader decided to shorten that.
+            let old_lease = last.1.settings.lease();
+            let timeout = match next.settings.lease() < old_lease {
+                true => raft.campaign_timeout().max(old_lease),
+                false => raft.campaign_timeout(),
+            };
             proposals.push(Proposal {
                 term,
                 commit,
@@ -445,7 +451,7 @@ impl Host {
                 before: last,
                 next: Configuration::clone(next),
                 unheard: self.seen.leading.unheard(next, self.disk.key, local),
-                timeout: raft.campaign_timeout(),
+                timeout,
             });
         }
         proposals
