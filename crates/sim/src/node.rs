@@ -370,6 +370,11 @@ impl World {
         }
         match self.departs == Some(host) {
             true => self.die(host, Death::Process),
+            // The time limits after the last fault leave no room for a slow supervisor.
+            false if self.faults_end => {
+                self.die(host, Death::Process);
+                self.queue.push(self.now + SECOND, Event::Start { host });
+            }
             false => self.fall(host, Death::Process),
         }
     }
