@@ -242,11 +242,17 @@ impl World {
 
     /// Without a leader, keys are at stake or were, or no machine is empty that may found a cluster.
     fn check_plant_needs_operator(&mut self) {
-        // No node can know that a write on a wiped disk was never acknowledged.
-        let wiped = self.judges.iter().flat_map(|judge| &judge.graveyard);
-        let mut disks = self.hosts.iter().map(|h| &h.disk).chain(wiped);
-        let has_keys = disks.any(|disk| !keys_on(disk, false).is_empty());
-        let has_keys = has_keys || !self.sites.users.written.is_empty();
+        let has_keys = self
+            .hosts
+            .iter()
+            .any(|h| !keys_on(&h.disk, false).is_empty());
+        // No node can know that a user's write on a wiped disk was never acknowledged.
+        let mut wiped = self.judges.iter().flat_map(|judge| &judge.graveyard);
+        let had_keys = wiped.any(|disk| {
+            Survivor::read(disk.formation.as_deref(), &disk.durable)
+                .is_ok_and(|state| state.has_user_keys())
+        });
+        let has_keys = has_keys || had_keys || !self.sites.users.written.is_empty();
         let is_empty =
             |host: &usize| self.hosts[*host].disk.formation.is_none() && !self.is_witness(*host);
         let empty = self.voters().iter().filter(|host| is_empty(host)).count();
