@@ -56,7 +56,10 @@ export interface ClusterOptions extends BrokerOptions {
   trustBroker?: boolean;
   /** How long a request waits for its answer. */
   requestTimeout?: number;
-  /** How long a service may be down after its machine vanishes; the other times follow from it unless they are set. */
+  /**
+   * How long a service may be down after its machine vanishes; the other times follow from it unless they are set.
+   * With `elect`, all nodes need the same value, or two can lead at once.
+   */
   failover?: number;
   /**
    * How long the event loop may hang: 8,000 by default, or `false` for no limit. The process then gives up the lead and
@@ -107,7 +110,7 @@ export interface NodeOptions extends ClusterOptions {
   singleBroker?: boolean;
   /** Declares to `elect` that the data directories of all nodes end with their processes, as in a container. */
   ephemeral?: boolean;
-  /** How long a voter waits for a silent leader; the same on all. */
+  /** How long a voter waits for a silent leader; the same on all. With `elect`, two can otherwise lead at once. */
   electionTimeout?: number;
   /** Of an idle leader; two fifths of the election timeout by default. */
   heartbeatInterval?: number;

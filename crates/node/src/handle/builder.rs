@@ -303,6 +303,8 @@ impl NodeBuilder {
     ///
     /// The time is an upper bound that also holds if the leader loses power, so the [lease](crate::Status::lease) is much
     /// shorter. A time of 10 s outlasts stalls, but at a round trip of 300 ms its lease is below the default.
+    ///
+    /// With [`RaftNode::elect`], all nodes must use the same value, or two can lead at once.
     pub fn failover(mut self, time: Duration) -> NodeBuilder {
         self.failover = Some(time);
         self
@@ -342,6 +344,8 @@ impl NodeBuilder {
     /// the cluster is formed, so all voters must use the same value at their first start. That lease stays in the data
     /// directories until you run `mqraft settings --lease auto`. At 40 s, an idle cluster sends almost no messages. See
     /// `docs/cli.md`.
+    ///
+    /// With [`RaftNode::elect`], all nodes must use the same value at every start, or two can lead at once.
     pub fn election_timeout(mut self, timeout: Duration) -> NodeBuilder {
         self.election_timeout = timeout;
         self.follows_link = false;

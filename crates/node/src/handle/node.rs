@@ -226,7 +226,8 @@ impl RaftNode {
 impl RaftNode {
     /// Returns whether this node is the only leader right now.
     ///
-    /// At most one node at a time returns `true`, provided that clocks stay within the drift bound in `docs/cli.md`.
+    /// At most one node at a time returns `true`, provided that clocks stay within the drift bound. Nodes of
+    /// [`elect`](Self::elect) must also have the same failover time and election timeout. `docs/how-it-works.md` lists all limits.
     /// The answer can change at any moment, so use [`try_lead`](Self::try_lead) for work that takes time.
     ///
     /// A program that calls this may act on the answer, so from then on its node competes by its metric even without work.

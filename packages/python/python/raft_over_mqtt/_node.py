@@ -340,7 +340,8 @@ class RaftNode(State):
 
         The node with the lowest `metric` leads, down to the last one left. It needs no voters, a `data_dir` only if
         you store keys, and a cluster key only if the broker is on another machine. The options are those of the
-        constructor, and each overrides a default of this mode.
+        constructor, and each overrides a default of this mode. Give all nodes the same `failover` and
+        `election_timeout`, or two can lead at once.
 
         The broker must be one process, which `single_broker` declares. On a clustered or bridged one, set `replicas` to
         the most processes that ever run at once: a leader then needs more than half that many. `ephemeral` declares
