@@ -26,7 +26,7 @@ fn start(system: &str, example: &str, arguments: &[&str], home: &Path) -> Proces
 }
 
 #[test]
-#[ignore = "needs Wine: .ci/campaign platforms"]
+#[ignore = "needs Wine: .ci/release platforms"]
 fn a_forwarder_fails_over_between_the_systems_without_losing_a_message() {
     testkit::require_mosquitto!();
     let (broker, home) = (Broker::builder().nodelay(true).start(), temp_dir());
@@ -71,7 +71,7 @@ fn a_forwarder_fails_over_between_the_systems_without_losing_a_message() {
 }
 
 #[test]
-#[ignore = "needs Wine: .ci/campaign platforms"]
+#[ignore = "needs Wine: .ci/release platforms"]
 fn a_data_directory_of_each_system_opens_on_the_other() {
     for [writer, reader] in [["windows", "linux"], ["linux", "windows"]] {
         let (mut broker, home) = (Broker::start(), temp_dir());

@@ -17,6 +17,7 @@
 #![forbid(unsafe_code)]
 
 mod broker;
+mod budget;
 mod cable;
 mod certificates;
 mod executable;
@@ -42,6 +43,7 @@ mod turn;
 mod wait;
 
 pub use broker::{Broker, Builder, mosquitto_or_skip};
+pub use budget::{Budget, lanes, seed};
 pub use cable::Cable;
 pub use certificates::{Certificates, KeyPair};
 pub use executable::{copy_program, write_script};
@@ -57,7 +59,7 @@ pub use port::free_port;
 pub use program::*;
 pub use proxy::SlowPath;
 pub use rabbitmq::{RabbitMq, rabbitmq_or_skip};
-pub use rerun::{rerun_with_empty_network, rerun_with_hosts};
+pub use rerun::{rerun_with_empty_network, rerun_with_hosts, rerun_with_mounts};
 pub use skip::{mosquitto_clients_or_skip, node_js_or_skip, program_or_skip, python_or_skip, skip};
 pub use slow_disk::{late_disk, slow_disk};
 pub use tempfile::TempDir;

@@ -12,7 +12,7 @@ use raft::{
     RequestNumber, Term,
 };
 use store::{RealDisk, Store, StoreOptions};
-use testkit::{Broker, PATIENCE, Rng, TempDir, number_from_env, sized, wait_for};
+use testkit::{Broker, Budget, PATIENCE, Rng, TempDir, sized, wait_for};
 
 use super::writer::Writer;
 use crate::common::NAMES;
@@ -47,12 +47,14 @@ const FAULTS: [(&str, Fault); 9] = [
 
 #[test]
 fn no_acknowledged_write_is_lost() {
-    let faults = number_from_env("MQRAFT_KEY_FAULTS", sized(2, 9)) as usize;
-    let lanes = number_from_env("MQRAFT_KEY_LANES", sized(1, 3)) as usize;
-    let seed = number_from_env("MQRAFT_SEED", 1);
+    let budget = Budget::start(sized(2, 9));
+    let (lanes, seed) = (testkit::lanes(sized(1, 3)) as usize, testkit::seed());
     let run = |lane: usize| {
         let (mut site, mut rng) = (Site::start(), Rng::with_seed(seed + lane as u64));
-        for number in (lane..faults).step_by(lanes) {
+        let mut faults = 0;
+        let numbers = (lane..).step_by(lanes);
+        for number in numbers.take_while(|number| budget.allows(*number as u64)) {
+            faults += 1;
             // Each kind comes once before chance decides.
             let (name, fault) = FAULTS
                 .get(number)
@@ -62,7 +64,7 @@ fn no_acknowledged_write_is_lost() {
             site.check();
         }
         println!(
-            "lane {lane}: {} writes kept, {} set aside",
+            "lane {lane}: {faults} faults, {} writes kept, {} set aside",
             site.acknowledged.len(),
             site.set_aside.len()
         );

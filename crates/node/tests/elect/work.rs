@@ -11,7 +11,7 @@ use futures_util::FutureExt;
 use raft_over_mqtt::presence::{PresenceChange, PresenceChanges, PresenceEvent};
 use raft_over_mqtt::testing::TestCluster;
 use raft_over_mqtt::{NodeBuilder, RaftNode};
-use testkit::{Rng, number_from_env, sized};
+use testkit::{Budget, Rng, sized};
 use tokio::sync::mpsc::unbounded_channel;
 use tokio::task::JoinSet;
 
@@ -254,17 +254,17 @@ impl Program {
 
 #[test]
 fn after_every_fault_some_node_works_and_events_add_up() {
-    let faults = number_from_env("MQRAFT_WORK_FAULTS", sized(5, 30));
-    let lanes = number_from_env("MQRAFT_WORK_LANES", sized(1, 3));
-    let seed = number_from_env("MQRAFT_SEED", 1);
+    let budget = Budget::start(sized(5, 30));
+    let (lanes, seed) = (testkit::lanes(sized(1, 3)), testkit::seed());
     std::thread::scope(|scope| {
         for lane in 0..lanes {
-            scope.spawn(move || testkit::runtime().block_on(strike(seed + lane, faults / lanes)));
+            let share = budget.share(lane, lanes);
+            scope.spawn(move || testkit::runtime().block_on(strike(seed + lane, share)));
         }
     });
 }
 
-async fn strike(seed: u64, faults: u64) {
+async fn strike(seed: u64, budget: Budget) {
     let mut rng = Rng::with_seed(seed);
     let names = &["gw-1", "gw-2", "gw-3", "gw-4", "gw-5", "gw-6"][..rng.usize(2..=sized(3, 6))];
     let (mut cluster, steps) = (cluster(names).await, Arc::<AtomicU64>::default());
@@ -273,7 +273,7 @@ async fn strike(seed: u64, faults: u64) {
         .map(|name| (*name, Program::new(cluster.node(name))))
         .collect();
     programs.values_mut().for_each(|it| it.start_work(&steps));
-    for _ in 0..faults {
+    for round in budget.rounds() {
         let leader = programs
             .iter()
             .find(|(_, it)| it.node.status().is_leader)
@@ -330,7 +330,7 @@ async fn strike(seed: u64, faults: u64) {
                 "is killed, perhaps with others"
             }
         };
-        println!("seed {seed}: {name} {fault}");
+        println!("seed {seed}, fault {}: {name} {fault}", round + 1);
         programs
             .get_mut(names[rng.usize(..names.len())])
             .map(Program::listen);

@@ -4,8 +4,7 @@ use std::process::Command;
 
 use raft_over_mqtt::Client;
 use testkit::{
-    Broker, Cable, Process, Rng, logs_of, number_from_env, require_mosquitto, sized,
-    wait_for_answer,
+    Broker, Budget, Cable, Process, Rng, logs_of, require_mosquitto, sized, wait_for_answer,
 };
 
 use super::faults::Fault;
@@ -46,23 +45,20 @@ async fn total(client: &Client) -> u64 {
 #[test]
 fn the_total_is_exact() {
     require_mosquitto!();
-    let lanes = number_from_env("MQRAFT_MESSAGE_LANES", 1);
-    let (faults, seed) = (
-        number_from_env("MQRAFT_MESSAGE_FAULTS", sized(2, 4)),
-        number_from_env("MQRAFT_SEED", 1),
-    );
+    let budget = Budget::start(sized(2, 4));
+    let (lanes, seed) = (testkit::lanes(1), testkit::seed());
     std::thread::scope(|scope| {
         for lane in 0..lanes {
             scope.spawn(move || {
                 tokio::runtime::Runtime::new()
                     .unwrap()
-                    .block_on(count(seed + lane, faults / lanes))
+                    .block_on(count(seed + lane, budget.share(lane, lanes)))
             });
         }
     });
 }
 
-async fn count(seed: u64, faults: u64) {
+async fn count(seed: u64, budget: Budget) {
     let mut broker = Broker::builder()
         .persistence(true)
         .nodelay(true)
@@ -86,7 +82,10 @@ async fn count(seed: u64, faults: u64) {
         .await
         .unwrap();
     let sensor = mqtt(&broker.url()).keep_alive(DEADLINE).messaging();
-    for (round, fault) in (1..=faults).zip(FAULTS.into_iter().cycle()) {
+    let mut faults = 0;
+    for (done, fault) in budget.rounds().zip(FAULTS.into_iter().cycle()) {
+        let round = done + 1;
+        faults = round;
         let (victim, moment) = (leader(&client, &processes).await, rng.u64(1..ROUND));
         for pulse in 0..ROUND {
             if pulse == moment {

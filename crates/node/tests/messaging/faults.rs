@@ -1,6 +1,4 @@
 //! Numbered messages pass three forwarding processes, whose leader suffers one seeded fault after the other.
-//!
-//! `MQRAFT_MESSAGE_FAULTS` sets the number of faults, and `MQRAFT_SEED` their order and moments.
 
 use std::collections::{BTreeMap, HashSet};
 use std::ops::Range;
@@ -8,9 +6,7 @@ use std::ops::Range;
 use raft_over_mqtt::Version;
 use raft_over_mqtt::messaging::Messaging;
 use rustix::process::Signal;
-use testkit::{
-    Broker, Nats, Process, RabbitMq, Rng, logs_of, number_from_env, require_mosquitto, sized,
-};
+use testkit::{Broker, Budget, Nats, Process, RabbitMq, Rng, logs_of, require_mosquitto, sized};
 use tokio::sync::{mpsc, watch};
 
 use super::plant::{
@@ -166,10 +162,8 @@ async fn run(
     faults: &[Fault],
     mut restart_broker: impl FnMut(),
 ) -> Findings {
-    let rounds = number_from_env("MQRAFT_MESSAGE_FAULTS", faults.len() as u64);
-    let mut rng = Rng::with_seed(number_from_env("MQRAFT_SEED", 1));
-    let mut faults = Vec::from_iter(faults.iter().copied().cycle().take(rounds as usize));
-    rng.shuffle(&mut faults);
+    let budget = Budget::start(faults.len() as u64);
+    let mut rng = Rng::with_seed(testkit::seed());
 
     let (url, home) = (format!("mqtt://127.0.0.1:{port}"), testkit::temp_dir());
     let ((reporter, reports), is_subscribed) =
@@ -196,7 +190,14 @@ async fn run(
     };
     let sensor = mqtt(&url).version(version).keep_alive(DEADLINE).messaging();
     let mut tried = std::collections::BTreeSet::new();
-    for (first, fault) in (0..).step_by(ROUND as usize).zip(faults) {
+    let (mut deck, mut rounds) = (Vec::new(), 0);
+    while budget.allows(rounds) {
+        if deck.is_empty() {
+            deck.extend_from_slice(faults);
+            rng.shuffle(&mut deck);
+        }
+        let (first, fault) = (rounds * ROUND, deck.remove(0));
+        rounds += 1;
         for process in &mut plant.processes {
             order(process, "wait for three voters").await;
         }
@@ -280,7 +281,7 @@ async fn the_embedded_broker() {
 
 /// RabbitMQ 3.10 serves the new connection before it has closed the old one, so it does not keep the order.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "part of the campaign"]
+#[ignore = "long: .ci/release brokers"]
 async fn rabbitmq() {
     if testkit::rabbitmq_or_skip() {
         let mut broker = RabbitMq::start();
@@ -295,7 +296,7 @@ async fn rabbitmq() {
 
 /// NATS repeats a message only after `ack_wait`, so it does not keep the order. Versions 2.9 and 2.10 fail a long run.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "part of the campaign"]
+#[ignore = "long: .ci/release brokers"]
 async fn nats() {
     if testkit::nats_or_skip() {
         let mut broker = Nats::start_with("ack_wait: \"3s\"");

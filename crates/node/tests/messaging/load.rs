@@ -9,9 +9,7 @@ use std::time::{Duration, Instant};
 
 use raft_over_mqtt::Version;
 use raft_over_mqtt::messaging::Messaging;
-use testkit::{
-    Broker, Process, Rng, SlowPath, logs_of, number_from_env, wait_for_answer, wait_for_async,
-};
+use testkit::{Broker, Process, Rng, SlowPath, logs_of, wait_for_answer, wait_for_async};
 use tokio::sync::{Mutex, mpsc, watch};
 
 use super::faults::{FAULTS, Fault, send};
@@ -149,7 +147,7 @@ async fn run(version: Version, round_trip: Duration) {
         Arc::clone(&judge.pongs),
     ));
 
-    let mut rng = Rng::with_seed(number_from_env("MQRAFT_SEED", 1));
+    let mut rng = Rng::with_seed(testkit::seed());
     let mut faults = [&FAULTS[..], &["slow", "hang", "cancel"].map(Fault::Mode)].concat();
     rng.shuffle(&mut faults);
     // The queue overflows last, since the verdict is then degraded for ten minutes.

@@ -74,7 +74,7 @@ async fn overlapping_filters_are_no_loss_but_a_former_filter_is() {
 }
 
 #[tokio::test]
-#[ignore = "part of the campaign, with Mosquitto 2.0.20"]
+#[ignore = "needs Mosquitto 2.0.20: .ci/release brokers"]
 async fn a_newer_mosquitto_that_queues_nothing_is_reported() {
     for keeps in [true, false] {
         let port = testkit::free_port();

@@ -1,7 +1,6 @@
 //! Nodes and a client submit, cancel and read under seeded random faults. What they saw is checked against a plain model.
 //!
-//! The seed chooses the faults and commands, and the timing is real. `MQRAFT_SEED` sets the seed, and
-//! `MQRAFT_MACHINE_ROUNDS` how often each fault strikes.
+//! The seed chooses the faults and commands, and the timing is real. In one round, each fault strikes once.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex};
@@ -11,7 +10,7 @@ use raft_over_mqtt::state_machine::{Replicated, StateMachine};
 use raft_over_mqtt::testing::TestCluster;
 use raft_over_mqtt::{Error, KeyEvent, Kv, RaftNode};
 use serde::{Deserialize, Serialize};
-use testkit::{Rng, Turn, number_from_env, sized};
+use testkit::{Budget, Rng, Turn, sized};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
@@ -119,7 +118,7 @@ async fn a_machine_agrees_with_a_plain_model_under_random_faults() {
     use Strike::*;
     let _turn = Turn::heavy();
     let mut world = World::new().await;
-    for _ in 0..number_from_env("MQRAFT_MACHINE_ROUNDS", 1) {
+    for _ in Budget::start(1).rounds() {
         let mut strikes = [
             KillLeader,
             KillAny,
@@ -154,7 +153,7 @@ async fn a_copy_catches_up_while_others_write_at_full_speed() {
 
 impl World {
     async fn new() -> World {
-        let seed = number_from_env("MQRAFT_SEED", 1);
+        let seed = testkit::seed();
         println!("MQRAFT_SEED={seed}");
         // Megabytes of commands delay heartbeats in a debug build, so the default of 150 ms would keep deposing leaders.
         let cluster = TestCluster::start_with(NAMES, |url, name| {

@@ -1,6 +1,6 @@
 //! Machines with default settings, each behind a slow link with jitter: the program runs all the time, and once.
 //!
-//! `MQRAFT_MOBILE_SECONDS=600` makes it the campaign's ten minutes, at four round trips.
+//! `MQRAFT_MOBILE_SECONDS=600` runs it for ten minutes, at four round trips.
 
 #![cfg(target_os = "linux")]
 

@@ -2,14 +2,13 @@
 //!
 //! One to seven nodes start within three seconds, in any order, and a third of them is killed meanwhile and
 //! started again. In one story they have one broker; in the other they have two, and the bridge between these
-//! comes up once both sides have a cluster. `MQRAFT_FOUNDINGS` says how many starts there are of each,
-//! `MQRAFT_FOUNDING_SEED` with which one they begin, `MQRAFT_FOUNDING_LANES` how many run at a time.
+//! comes up once both sides have a cluster.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use serde_json::Value;
-use testkit::{Bench, Broker, Process, Rng, number_from_env, wait_for};
+use testkit::{Bench, Broker, Budget, Process, Rng, wait_for};
 
 /// By then all nodes are one cluster, also on a busy machine.
 const FOUNDED: Duration = Duration::from_secs(120);
@@ -25,24 +24,22 @@ const DAY: u64 = 86_400_000_000;
 /// A key that a user wrote.
 const KEY: &str = "door";
 
-/// Lives through so many starts, several at a time.
+/// Runs one start for each seed, several at a time.
 fn campaign(usual: u64, live: impl Fn(u64) + Sync) {
-    let count = number_from_env("MQRAFT_FOUNDINGS", testkit::sized(1, usual));
-    let first = number_from_env("MQRAFT_FOUNDING_SEED", 1);
-    let lanes = number_from_env("MQRAFT_FOUNDING_LANES", 3).min(count);
-    let next = AtomicU64::new(first);
+    let budget = Budget::start(testkit::sized(1, usual));
+    let (next, ended) = (AtomicU64::new(0), AtomicU64::new(0));
+    let take = || Some(next.fetch_add(1, Ordering::Relaxed)).filter(|it| budget.allows(*it));
     std::thread::scope(|scope| {
-        for _ in 0..lanes {
+        for _ in 0..testkit::lanes(3) {
             scope.spawn(|| {
-                while let Some(seed) =
-                    Some(next.fetch_add(1, Ordering::Relaxed)).filter(|seed| *seed < first + count)
-                {
-                    live(seed);
+                while let Some(number) = take() {
+                    live(testkit::seed() + number);
+                    ended.fetch_add(1, Ordering::Relaxed);
                 }
             });
         }
     });
-    println!("{count} starts, each ended as one cluster");
+    println!("{} starts, each ended as one cluster", ended.into_inner());
 }
 
 /// A node and its processes, one after the other.

@@ -1,6 +1,6 @@
 //! Tests real processes under load and random faults.
 //!
-//! The runs are short by default. `.ci/campaign` lengthens them through environment variables.
+//! The runs are short by default. `.ci/campaign` gives each test a larger `testkit::Budget` and a new seed.
 
 mod chaos;
 mod founding;

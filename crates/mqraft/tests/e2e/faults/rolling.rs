@@ -1,5 +1,5 @@
 //! Nodes that are restarted, or upgraded, one after the other, under a client that writes all the
-//! time: what it notices of it. `.ci/campaign rolling` prints the figures of docs/internals/measuring.md.
+//! time: what it notices of it. `.ci/campaign --counts rolling` prints the figures of docs/internals/measuring.md.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader};
@@ -10,16 +10,11 @@ use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
 use testkit::writer::{Writer, assert_holds};
-use testkit::{Bench, PATIENCE, Process, eventually, wait_for};
+use testkit::{Bench, Budget, PATIENCE, Process, eventually, wait_for};
 
 /// No write may wait longer while a node is restarted: what a cluster waits for a silent leader. A
 /// hand-over takes a small part of it; this is a busy machine's bound.
 const PAUSE: Duration = Duration::from_secs(1);
-
-/// How often the whole cluster is restarted.
-fn rounds() -> usize {
-    testkit::number_from_env("MQRAFT_ROLLING_ROUNDS", 1) as usize
-}
 
 const NODES: [&str; 3] = ["gw-1", "gw-2", "gw-3"];
 
@@ -207,7 +202,8 @@ fn a_rolling_restart_costs_a_hand_over() {
     let timing = testkit::sized("--election-timeout 5s", "");
     let mut site = Site::start(timing);
     let mut hand_overs = 0;
-    for _ in 0..rounds() {
+    for round in Budget::start(1).rounds() {
+        println!("round {}", round + 1);
         for number in 0..NODES.len() {
             let step = site.restart(number, timing);
             step.print("restart");
@@ -231,7 +227,8 @@ fn a_rolling_upgrade_costs_a_change_of_the_leader() {
     let _turn = testkit::Turn::timed_and_heavy();
     let old = "--frame-version 1";
     let timeout = testkit::sized("2s", "300ms");
-    for _ in 0..rounds() {
+    for round in Budget::start(1).rounds() {
+        println!("round {}", round + 1);
         let mut site = Site::start(old);
         let flags = site.bench.insecure();
         for number in 0..NODES.len() {

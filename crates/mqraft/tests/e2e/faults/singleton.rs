@@ -485,18 +485,15 @@ fn pid(raw: i32) -> Pid {
     Pid::from_raw(raw).expect("a pid")
 }
 
-/// Two sites and every fault; `MQRAFT_SINGLETON_FAULTS` says how many, one of each kind by default.
+/// At full size, each kind of fault strikes at least once.
 #[test]
 fn one_program_on_two_sites_never_runs_twice() {
     let _turn = testkit::Turn::timed();
-    let count = testkit::number_from_env(
-        "MQRAFT_SINGLETON_FAULTS",
-        testkit::sized(2, FAULTS.len() as u64),
-    ) as usize;
+    let budget = testkit::Budget::start(testkit::sized(2, FAULTS.len() as u64));
     let mut stage = Stage::set();
     let mut gaps: BTreeMap<Fault, Vec<Duration>> = BTreeMap::new();
     let begin = now();
-    for number in 0..count {
+    for number in budget.rounds().map(|number| number as usize) {
         // Round after round, each in another order: 5 and 12 have no common divisor.
         let (round, place) = (number / FAULTS.len(), number % FAULTS.len());
         let fault = FAULTS[(place * [1, 5, 7, 11][round % 4] + round) % FAULTS.len()];
@@ -525,6 +522,7 @@ fn one_program_on_two_sites_never_runs_twice() {
             gaps.len()
         );
     }
+    let count: usize = gaps.values().map(Vec::len).sum();
     let seconds = (now() - begin) / 1_000_000;
     println!(
         "\n{count} faults in {seconds} s: {writers} writers, {writes} writes, {refused} of them refused \

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use rustix::process::{Pid, Signal, kill_process};
 use testkit::{
-    Lan, Process, Rng, children_of, mosquitto_clients_or_skip, number_from_env, require,
-    require_mosquitto, sized, skip, time_limit,
+    Budget, Lan, Process, Rng, children_of, mosquitto_clients_or_skip, require, require_mosquitto,
+    sized, skip, time_limit,
 };
 
 use super::addresses::Monitor;
@@ -102,8 +102,6 @@ fn signal_all(site: &Site, machine: usize, signal: &str) {
     );
 }
 
-/// `MQRAFT_ADDRESS_FAULTS` says how many faults, `MQRAFT_ADDRESS_LANES` among how many sites they are shared, and
-/// `MQRAFT_ADDRESS_SEED` is the seed of the first.
 #[test]
 fn an_address_is_never_on_two_machines_and_comes_back() {
     let _turn = testkit::Turn::timed();
@@ -112,23 +110,20 @@ fn an_address_is_never_on_two_machines_and_comes_back() {
     if let Err(why) = Lan::create(0) {
         return skip(&why);
     }
-    let faults = number_from_env("MQRAFT_ADDRESS_FAULTS", sized(2, 5));
-    let lanes = number_from_env("MQRAFT_ADDRESS_LANES", 2);
-    let seed = number_from_env("MQRAFT_ADDRESS_SEED", 1);
+    let budget = Budget::start(sized(2, 5));
+    let (lanes, seed) = (testkit::lanes(2), testkit::seed());
     let begun = Instant::now();
     let start = |lane: u64| {
         let thread = std::thread::Builder::new().name(format!("seed {}", seed + lane));
         thread
-            .spawn(move || run_lane(seed + lane, (faults + lane) / lanes))
+            .spawn(move || run_lane(seed + lane, budget.share(lane, lanes)))
             .expect("a thread")
     };
     let threads: Vec<_> = (0..lanes).map(start).collect();
-    let done: Vec<Fault> = threads
-        .into_iter()
-        .flat_map(|lane| lane.join())
-        .flatten()
-        .collect();
-    assert_eq!(done.len() as u64, faults, "a lane has failed");
+    let passed: Vec<Vec<Fault>> = threads.into_iter().flat_map(|lane| lane.join()).collect();
+    assert_eq!(passed.len() as u64, lanes, "a lane has failed");
+    let done = passed.concat();
+    let faults = done.len();
     let mut counts = BTreeMap::new();
     for fault in done {
         *counts.entry(fault).or_insert(0) += 1;
@@ -139,7 +134,7 @@ fn an_address_is_never_on_two_machines_and_comes_back() {
     );
 }
 
-fn run_lane(seed: u64, count: u64) -> Vec<Fault> {
+fn run_lane(seed: u64, budget: Budget) -> Vec<Fault> {
     let mut rng = Rng::with_seed(seed);
     let mut site = mosquitto::site(&[0]);
     let mut monitor = Monitor::start(&site);
@@ -149,7 +144,7 @@ fn run_lane(seed: u64, count: u64) -> Vec<Fault> {
     // Even a short run has the faults after which none of our processes can remove an address.
     let first = [Fault::AllStopped, Fault::AllKilled][(seed % 2) as usize];
     let (mut deck, mut done) = (vec![first], Vec::new());
-    for _ in 0..count {
+    for _ in budget.rounds() {
         if deck.is_empty() {
             deck.extend(FAULTS);
         }

@@ -9,7 +9,7 @@
 //! ```
 //!
 //! The ignored tests need `MQRAFT_RECIPES`, a directory that `install.sh` or `install-home-assistant.sh` has filled:
-//! `.ci/campaign recipes homeassistant`.
+//! `.ci/release recipes homeassistant`.
 
 #![cfg(target_os = "linux")]
 

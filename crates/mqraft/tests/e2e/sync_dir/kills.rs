@@ -1,12 +1,11 @@
 //! A program that writes without a break is killed with its mqraft, at random moments.
 //!
-//! `MQRAFT_FILE_KILLS` sets how often for each journal mode, `MQRAFT_FILE_LANES` on how many clusters at once, and
-//! `MQRAFT_FILE_SEED` when.
+//! Each journal mode gets the whole budget of kills, and lanes of its own.
 
 use std::time::Duration;
 
 use testkit::machines::now;
-use testkit::{Bench, Process, Rng, number_from_env, python_or_skip, require};
+use testkit::{Bench, Budget, Process, Rng, python_or_skip, require};
 
 /// The default of `--sync-age`.
 const AGE: Duration = Duration::from_secs(5);
@@ -15,13 +14,11 @@ const AGE: Duration = Duration::from_secs(5);
 fn each_successor_finds_a_sound_database_of_one_moment_within_the_age() {
     let _turn = testkit::Turn::timed_and_heavy();
     require!(python_or_skip());
-    let (lanes, seed) = (
-        number_from_env("MQRAFT_FILE_LANES", 1),
-        number_from_env("MQRAFT_FILE_SEED", 1),
-    );
-    let kills = number_from_env("MQRAFT_FILE_KILLS", testkit::sized(1, 2)).div_ceil(lanes);
-    let start = |(seed, mode)| std::thread::spawn(move || lane(mode, kills, seed));
-    let modes = (0..lanes).flat_map(|_| ["wal", "delete"]);
+    let budget = Budget::start(testkit::sized(1, 2));
+    let (lanes, seed) = (testkit::lanes(1), testkit::seed());
+    let start = |(seed, (mode, kills))| std::thread::spawn(move || lane(mode, kills, seed));
+    let shares = (0..lanes).map(|lane| budget.share(lane, lanes));
+    let modes = shares.flat_map(|kills| [("wal", kills), ("delete", kills)]);
     let running: Vec<_> = (seed..).zip(modes).map(start).collect();
     // All lanes end first, so that a failure leaves no process behind.
     let ended: Vec<_> = running.into_iter().map(|lane| lane.join()).collect();
@@ -36,7 +33,7 @@ fn each_successor_finds_a_sound_database_of_one_moment_within_the_age() {
 }
 
 /// Returns how much work each kill has cost.
-fn lane(mode: &str, kills: u64, seed: u64) -> Vec<Duration> {
+fn lane(mode: &str, kills: Budget, seed: u64) -> Vec<Duration> {
     let (bench, mut rng) = (Bench::start(), Rng::with_seed(seed));
     let _node = bench.lone_leader();
     bench.write("ledger.py", include_str!("ledger.py"));
@@ -93,7 +90,7 @@ fn lane(mode: &str, kills: u64, seed: u64) -> Vec<Duration> {
         holder = standby;
         age
     };
-    (1..=kills).map(kill).collect()
+    kills.rounds().map(|done| done + 1).map(kill).collect()
 }
 
 fn await_next_copy(holder: &Process) {

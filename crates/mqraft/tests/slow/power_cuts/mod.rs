@@ -3,9 +3,6 @@
 //! Each machine is a network namespace with an ext4 image for its node's data and the program's
 //! files. Before each event, the test fetches the cluster's copy of the files. Every later start of
 //! the program, and every later copy, must have all the records in it.
-//!
-//! `MQRAFT_POWER_CUTS` sets the number of cuts, `MQRAFT_POWER_LANES` the number of sites that share
-//! them, and `MQRAFT_POWER_SEED` the first seed.
 
 #![cfg(target_os = "linux")]
 
@@ -17,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use testkit::machines::now;
 use testkit::{
-    Lan, Rng, number_from_env, program_or_skip, python_or_skip, require, require_mosquitto, skip,
+    Budget, Lan, Rng, program_or_skip, python_or_skip, require, require_mosquitto, skip,
 };
 
 use site::{MACHINES, Site, WITNESS};
@@ -133,6 +130,7 @@ const WAYS: [&str; 4] = [
 
 type Counts = BTreeMap<String, usize>;
 
+const CUTS: &str = "cuts";
 const LOSSY_BOOTS: &str = "disks that lost copied records";
 
 #[test]
@@ -142,14 +140,13 @@ fn every_record_that_reached_the_copy_is_there_at_the_next_start() {
     if let Err(why) = Lan::create(0) {
         return skip(&why);
     }
-    let cuts = number_from_env("MQRAFT_POWER_CUTS", 12);
-    let lanes = number_from_env("MQRAFT_POWER_LANES", 4);
-    let seed = number_from_env("MQRAFT_POWER_SEED", 1);
+    let budget = Budget::start(12);
+    let (lanes, seed) = (testkit::lanes(4), testkit::seed());
     let begun = Instant::now();
     let start = |lane: u64| {
         let thread = std::thread::Builder::new().name(format!("seed {}", seed + lane));
         thread
-            .spawn(move || run_lane(seed + lane, (cuts + lane) / lanes))
+            .spawn(move || run_lane(seed + lane, budget.share(lane, lanes)))
             .expect("a thread")
     };
     let threads: Vec<_> = (0..lanes).map(start).collect();
@@ -160,20 +157,22 @@ fn every_record_that_reached_the_copy_is_there_at_the_next_start() {
         *total.entry(name).or_default() += count;
     }
     println!(
-        "{cuts} power cuts in {:.0?}, no record lost: {total:?}",
+        "{} power cuts in {:.0?}, no record lost: {total:?}",
+        total[CUTS],
         begun.elapsed()
     );
     assert!(total[LOSSY_BOOTS] > 0, "the cuts have tested nothing");
 }
 
-fn run_lane(seed: u64, mut cuts: u64) -> Counts {
+fn run_lane(seed: u64, budget: Budget) -> Counts {
     let ways = WAYS[seed as usize % WAYS.len()];
     println!("seed {seed}: records are stored as: {ways}");
     let (mut site, mut rng) = (Site::new(ways), Rng::with_seed(seed));
     let (mut deck, mut counts) = (Vec::new(), Counts::new());
     site.boot(&MACHINES);
     await_fresh_copy(&mut site);
-    while cuts > 0 {
+    let mut cuts = 0;
+    while budget.allows(cuts) {
         if deck.is_empty() {
             deck.extend(EVENTS);
         }
@@ -182,7 +181,7 @@ fn run_lane(seed: u64, mut cuts: u64) -> Counts {
         println!("seed {seed}: {event:?} while gw-{active} is active");
         event.happen(&mut site, active, &mut rng);
         site.boot(&MACHINES);
-        cuts -= u64::from(event.is_cut());
+        cuts += u64::from(event.is_cut());
         *counts.entry(format!("{event:?}")).or_default() += 1;
         // Every fourth event meets a site that has not yet recovered, or files that were only just restored.
         match rng.u8(..4) {
@@ -191,6 +190,7 @@ fn run_lane(seed: u64, mut cuts: u64) -> Counts {
         }
     }
     await_fresh_copy(&mut site);
+    counts.insert(CUTS.into(), cuts as usize);
     counts.insert("starts".into(), site.starts.len());
     counts.insert("records".into(), site.copied.len());
     counts.insert(LOSSY_BOOTS.into(), site.lossy_boots);

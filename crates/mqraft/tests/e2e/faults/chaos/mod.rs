@@ -2,10 +2,6 @@
 //!
 //! At the end, every node must have every acknowledged write, and no term may have had two leaders.
 //! Each round kills or pauses a random node or the broker, and ends when a write succeeds again.
-//!
-//! CI runs a few rounds of each of the four scenarios, and `.ci/campaign chaos` runs 200 in all.
-//! `MQRAFT_CHAOS_ROUNDS` sets the rounds per scenario, and `MQRAFT_CHAOS_SEED` repeats a run's
-//! choices.
 
 mod cluster;
 mod wipe;
@@ -14,7 +10,7 @@ mod writers;
 use std::time::{Duration, Instant};
 
 use cluster::{Cluster, Transport};
-use testkit::{Rng, number_from_env};
+use testkit::{Budget, Rng, number_from_env};
 use writers::Writers;
 
 /// By then a write must have been acknowledged after a fault was healed.
@@ -43,15 +39,15 @@ fn three_nodes_with_client_certificates() {
 
 fn story(nodes: usize, transport: Transport, salt: u64) {
     let _turn = testkit::Turn::heavy();
-    let rounds = number_from_env("MQRAFT_CHAOS_ROUNDS", testkit::sized(2, 6));
-    let seed = number_from_env("MQRAFT_CHAOS_SEED", 0x5eed) ^ (salt << 32);
-    println!("{nodes} nodes, {transport:?}, {rounds} rounds, seed {seed:#x}");
+    let budget = Budget::start(testkit::sized(2, 6));
+    let seed = number_from_env("MQRAFT_SEED", 0x5eed) ^ (salt << 32);
+    println!("{nodes} nodes, {transport:?}, seed {seed:#x}");
     let mut rng = Rng::with_seed(seed);
     let mut cluster = Cluster::start(nodes, transport);
     let writers = Writers::start(&cluster, testkit::sized(1, 4));
     cluster.check(writers.wait_for_progress(PROGRESS), "no first write");
 
-    for round in 1..=rounds {
+    for round in budget.rounds().map(|done| done + 1) {
         let started = Instant::now();
         let fault = cluster.break_something(&mut rng);
         let progressed = writers.wait_for_progress(PROGRESS);

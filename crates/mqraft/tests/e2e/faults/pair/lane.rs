@@ -6,7 +6,7 @@ use std::time::Duration;
 use raft_over_mqtt::Tiebreaker;
 use rustix::process::Signal;
 use testkit::machines::{now, time_of_day};
-use testkit::{PATIENCE, Rng, wait_for};
+use testkit::{Budget, PATIENCE, Rng, wait_for};
 
 use super::BOUND;
 use super::site::{Layout, MACHINES, SERVICE, Site, TAKE_OVER_AFTER, node};
@@ -114,7 +114,7 @@ pub(crate) struct Lane {
 }
 
 impl Lane {
-    pub(crate) fn run(seed: u64, layout: Layout, faults: usize) -> Outcome {
+    pub(crate) fn run(seed: u64, layout: Layout, budget: Budget) -> Outcome {
         let founding = ["--auto", "--voters gw-1,gw-2"][(seed % 2) as usize];
         let mut lane = Lane {
             seed,
@@ -124,9 +124,9 @@ impl Lane {
             story: Vec::new(),
             outcome: Outcome::default(),
         };
-        while lane.outcome.faults < faults {
+        while budget.allows(lane.outcome.faults as u64) {
             lane.save_broker_files();
-            match lane.rng.u8(..5) == 0 && lane.outcome.faults + 2 <= faults {
+            match lane.rng.u8(..5) == 0 && budget.allows(lane.outcome.faults as u64 + 1) {
                 true => lane.two_faults(),
                 false => lane.one_fault(),
             }

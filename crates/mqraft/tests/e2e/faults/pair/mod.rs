@@ -28,7 +28,9 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use raft_over_mqtt::Tiebreaker;
-use testkit::{Lan, mosquitto_clients_or_skip, number_from_env, require, require_mosquitto, skip};
+use testkit::{
+    Budget, Lan, mosquitto_clients_or_skip, number_from_env, require, require_mosquitto, skip,
+};
 
 use lane::{Lane, Outcome};
 use site::Layout;
@@ -46,9 +48,8 @@ fn a_pair_with_a_direct_path_and_a_take_over_time_becomes_whole_by_itself() {
     run_lanes(true);
 }
 
-/// `MQRAFT_PAIR_FAULTS` says how many faults, `MQRAFT_PAIR_LANES` among how many pairs they are shared, and
-/// `MQRAFT_PAIR_SEED` is the seed of the first; every third pair has a fence. With `MQRAFT_PAIR_TIMED=1`, for a quiet
-/// machine, each single fault has to be over within [`BOUND`]. `MQRAFT_PAIR_LOGS` names a directory for the logs.
+/// Each lane is a pair, and every third has a fence. With `MQRAFT_PAIR_TIMED=1`, for a quiet machine, each single fault
+/// has to be over within [`BOUND`]. `MQRAFT_PAIR_LOGS` names a directory for the logs.
 fn run_lanes(has_both_settings: bool) {
     let _turn = testkit::Turn::timed();
     require_mosquitto!();
@@ -56,15 +57,11 @@ fn run_lanes(has_both_settings: bool) {
     if let Err(why) = Lan::create(0) {
         return skip(&why);
     }
-    let faults = number_from_env(
-        "MQRAFT_PAIR_FAULTS",
-        testkit::sized(1, if has_both_settings { 2 } else { 4 }),
-    );
-    let lanes = number_from_env("MQRAFT_PAIR_LANES", testkit::sized(1, 2));
-    let seed = number_from_env("MQRAFT_PAIR_SEED", 1);
+    let budget = Budget::start(testkit::sized(1, if has_both_settings { 2 } else { 4 }));
+    let (lanes, seed) = (testkit::lanes(testkit::sized(1, 2)), testkit::seed());
     let begun = Instant::now();
     let start = |lane: u64| {
-        let share = usize::try_from((faults + lane) / lanes).expect("a sensible number");
+        let share = budget.share(lane, lanes);
         let tiebreaker = if lane % 3 == 1 {
             Tiebreaker::Fence
         } else {

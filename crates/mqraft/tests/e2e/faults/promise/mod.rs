@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde_json::Value;
-use testkit::{Rng, number_from_env, require_mosquitto};
+use testkit::{Budget, Rng, require_mosquitto};
 
 use site::{FAILOVER, Site};
 
@@ -88,8 +88,7 @@ struct Round {
     loss: Option<(bool, Duration)>,
 }
 
-/// `MQRAFT_PROMISE_ROUNDS` says how many rounds, `MQRAFT_PROMISE_LANES` among how many sites they are shared, and
-/// `MQRAFT_PROMISE_SEED` is the seed of the first. Odd seeds have three machines, and even ones two and a witness.
+/// Each lane is a site. Odd seeds have three machines, and even ones two and a witness.
 #[test]
 fn ok_means_that_it_works_and_that_a_failover_would() {
     let _turn = testkit::Turn::timed();
@@ -98,23 +97,17 @@ fn ok_means_that_it_works_and_that_a_failover_would() {
     if let Err(why) = testkit::Lan::create(0) {
         return testkit::skip(&why);
     }
-    let (rounds, lanes) = (
-        number_from_env("MQRAFT_PROMISE_ROUNDS", testkit::sized(1, 2)),
-        number_from_env("MQRAFT_PROMISE_LANES", testkit::sized(1, 2)),
-    );
-    let seed = number_from_env("MQRAFT_PROMISE_SEED", 1);
-    let start = |lane| std::thread::spawn(move || run_lane(seed + lane, (rounds + lane) / lanes));
+    let budget = Budget::start(testkit::sized(1, 2));
+    let (lanes, seed) = (testkit::lanes(testkit::sized(1, 2)), testkit::seed());
+    let start = |lane| std::thread::spawn(move || run_lane(seed + lane, budget.share(lane, lanes)));
     let threads: Vec<_> = (0..lanes).map(start).collect();
-    let done: Vec<Round> = threads
-        .into_iter()
-        .flat_map(|lane| lane.join())
-        .flatten()
-        .collect();
-    report(&done);
-    assert_eq!(done.len() as u64, rounds, "a lane has failed");
+    let passed: Vec<Vec<Round>> = threads.into_iter().flat_map(|lane| lane.join()).collect();
+    let passed_lanes = passed.len() as u64;
+    report(&Vec::from_iter(passed.into_iter().flatten()));
+    assert_eq!(passed_lanes, lanes, "a lane has failed");
 }
 
-fn run_lane(seed: u64, rounds: u64) -> Vec<Round> {
+fn run_lane(seed: u64, budget: Budget) -> Vec<Round> {
     let (mut site, mut rng) = (
         Site::new(2 + seed as usize % 2).unwrap(),
         Rng::with_seed(seed),
@@ -152,7 +145,7 @@ fn run_lane(seed: u64, rounds: u64) -> Vec<Round> {
             loss,
         }
     };
-    (0..rounds).map(round).collect()
+    budget.rounds().map(round).collect()
 }
 
 fn strike(site: &mut Site, machine: usize, spoil: &Spoil) {

@@ -9,8 +9,7 @@ use std::time::Duration;
 use rustix::process::Signal;
 use serde_json::Value;
 use testkit::{
-    Lan, Process, Rng, TempDir, logs_of, number_from_env, require_mosquitto, temp_dir,
-    todays_program,
+    Budget, Lan, Process, Rng, TempDir, logs_of, require_mosquitto, temp_dir, todays_program,
 };
 
 use super::site::Site;
@@ -307,7 +306,7 @@ fn round(seed: u64) -> [&'static str; 2] {
     }
 }
 
-/// The variables are those of the test that spoils machines. Each round has a seed of its own.
+/// Each round has a seed of its own.
 #[test]
 fn a_promised_loss_is_survived_wherever_the_broker_runs() {
     let _turn = testkit::Turn::timed();
@@ -315,11 +314,13 @@ fn a_promised_loss_is_survived_wherever_the_broker_runs() {
     if let Err(why) = Lan::create(0) {
         return testkit::skip(&why);
     }
-    let rounds = number_from_env("MQRAFT_PROMISE_ROUNDS", testkit::sized(1, 2));
-    let lanes = number_from_env("MQRAFT_PROMISE_LANES", testkit::sized(1, 2));
-    let first = number_from_env("MQRAFT_PROMISE_SEED", 1);
-    let start = |lane| {
-        let seeds = (first + lane..first + rounds).step_by(lanes as usize);
+    let budget = Budget::start(testkit::sized(1, 2));
+    let (lanes, first) = (testkit::lanes(testkit::sized(1, 2)), testkit::seed());
+    let start = |lane: u64| {
+        let seeds = (lane..)
+            .step_by(lanes as usize)
+            .take_while(move |number| budget.allows(*number))
+            .map(move |number| first + number);
         let outcome = |seed| std::panic::catch_unwind(|| round(seed)).map_err(|_| seed);
         std::thread::spawn(move || seeds.map(outcome).collect::<Vec<_>>())
     };

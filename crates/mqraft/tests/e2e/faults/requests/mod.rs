@@ -20,9 +20,7 @@ use std::time::{Duration, Instant};
 
 use raft_over_mqtt::{KeyEvent, KeyRange};
 use rustix::process::Signal;
-use testkit::{
-    Bench, Broker, Process, Rng, SlowPath, VOTERS, eventually, number_from_env, wait_for,
-};
+use testkit::{Bench, Broker, Budget, Process, Rng, SlowPath, VOTERS, eventually, wait_for};
 use tokio::sync::watch;
 
 use asker::Call;
@@ -113,12 +111,11 @@ async fn observe(url: String, begin: Instant, changes: Arc<Mutex<Vec<Change>>>) 
     }
 }
 
-/// `MQRAFT_REQUEST_FAULTS` says how many, eight by default; `MQRAFT_REQUEST_SEED` which.
 #[test]
 fn requests_are_done_once_or_not_at_all() {
     let _turn = testkit::Turn::heavy();
-    let faults = number_from_env("MQRAFT_REQUEST_FAULTS", testkit::sized(2, 8));
-    let mut rng = Rng::with_seed(number_from_env("MQRAFT_REQUEST_SEED", 1));
+    let budget = Budget::start(testkit::sized(2, 8));
+    let mut rng = Rng::with_seed(testkit::seed());
     let stage = Stage::set();
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(2)
@@ -144,7 +141,9 @@ fn requests_are_done_once_or_not_at_all() {
         calls.iter().filter(|call| call.answer.is_some()).count()
     };
     eventually!(|| answered() > 0, "no node answers");
-    for fault in 1..=faults {
+    let mut faults = 0;
+    while budget.allows(faults) {
+        faults += 1;
         let before = answered();
         let what = stage.break_something(&mut rng);
         // Requests go on before the next fault: each finds a leader at work.
@@ -153,7 +152,10 @@ fn requests_are_done_once_or_not_at_all() {
             "no node answers after {what}"
         );
         hold(Duration::from_millis(rng.u64(..1_000)));
-        println!("{fault:3}  {:7.3} s  {what}", begin.elapsed().as_secs_f64());
+        println!(
+            "{faults:3}  {:7.3} s  {what}",
+            begin.elapsed().as_secs_f64()
+        );
     }
     stop.send_replace(true);
     for asker in askers {

@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use testkit::machines::now;
-use testkit::{Rng, wait_for};
+use testkit::{Budget, Rng, wait_for};
 
 use super::fault::{Fault, KINDS, Kind};
 use super::plant::{BRIDGE, MACHINES, PREFERRED, Plant, SERVICES, Seat, WITH_VOTER};
@@ -49,7 +49,7 @@ pub(crate) struct Lane {
 }
 
 impl Lane {
-    pub(crate) fn run(seed: u64, faults: usize) -> Outcome {
+    pub(crate) fn run(seed: u64, budget: Budget) -> Outcome {
         let mut lane = Lane {
             seed,
             rng: Rng::with_seed(seed),
@@ -61,7 +61,7 @@ impl Lane {
         };
         lane.await_offers();
         lane.await_services(None);
-        while lane.outcome.struck.len() < faults {
+        while budget.allows(lane.outcome.struck.len() as u64) {
             match lane.rng.usize(..MAX_LASTING) < lane.lasting.len() {
                 true => lane.undo(),
                 false => lane.strike(),

@@ -18,22 +18,20 @@ mod plant;
 
 use std::time::{Duration, Instant};
 
-use testkit::number_from_env;
+use testkit::Budget;
 
 use fault::KINDS;
 use lane::{Lane, Outcome};
 
-/// `MQRAFT_SERVICE_FAULTS` says how many faults, `MQRAFT_SERVICE_LANES` among how many plants they are shared, and
-/// `MQRAFT_SERVICE_SEED` is the seed of the first. `MQRAFT_SERVICE_LOGS` names a directory for the logs.
+/// `MQRAFT_SERVICE_LOGS` names a directory for the logs.
 #[test]
 fn services_never_run_twice_and_work_again() {
     let _turn = testkit::Turn::timed();
-    let faults = number_from_env("MQRAFT_SERVICE_FAULTS", testkit::sized(2, 5));
-    let lanes = number_from_env("MQRAFT_SERVICE_LANES", 1);
-    let seed = number_from_env("MQRAFT_SERVICE_SEED", 1);
+    let budget = Budget::start(testkit::sized(2, 5));
+    let (lanes, seed) = (testkit::lanes(1), testkit::seed());
     let begun = Instant::now();
     let start = |lane: u64| {
-        let share = usize::try_from((faults + lane) / lanes).expect("a sensible number");
+        let share = budget.share(lane, lanes);
         let thread = std::thread::Builder::new().name(format!("seed {}", seed + lane));
         thread
             .spawn(move || Lane::run(seed + lane, share))
