@@ -149,8 +149,6 @@ pub(crate) struct How {
 
 /// Lives through many seeds, a few at a time.
 pub(crate) fn run(seeds: Range<u64>, scale: Scale, how: &How) -> Campaign {
-    let hook = panic::take_hook();
-    panic::set_hook(Box::new(|_| {}));
     let How {
         jobs,
         fail_fast,
@@ -186,7 +184,6 @@ pub(crate) fn run(seeds: Range<u64>, scale: Scale, how: &How) -> Campaign {
             });
         }
     });
-    panic::set_hook(hook);
     let (campaign, mut progress) = state.into_inner().unwrap_or_else(PoisonError::into_inner);
     progress.clear();
     campaign

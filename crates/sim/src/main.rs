@@ -202,7 +202,11 @@ fn run_topology(seeds: &Range<u64>) -> ExitCode {
 
 fn run_campaign(seeds: Range<u64>, arguments: &Arguments) -> ExitCode {
     let began = Instant::now();
+    // The campaign reports each failure itself.
+    let hook = panic::take_hook();
+    panic::set_hook(Box::new(|_| {}));
     let campaign = campaign::run(seeds, arguments.scale, &arguments.how);
+    panic::set_hook(hook);
     campaign.report(began.elapsed());
     if arguments.shrink {
         campaign.shrink(arguments.scale);
@@ -273,9 +277,13 @@ fn parse(arguments: impl Iterator<Item = String>) -> Option<Arguments> {
 
 #[cfg(test)]
 mod tests {
+    use std::num::NonZero;
+    use std::sync::Mutex;
+    use std::sync::atomic::{AtomicUsize, Ordering};
+    use std::thread;
     use std::time::Duration;
 
-    use testsize::{is_full, sample, sized};
+    use testsize::{is_full, sized};
 
     use crate::campaign::How;
     use crate::plan::{Plan, Scale, Scenario};
@@ -447,21 +455,42 @@ mod tests {
         assert_eq!(first.events, again.events);
     }
 
-    /// What once broke something, as short as it could be made. Each tells its story.
+    /// Replays every file in `plans/`, whatever the test size, on all cores.
     #[test]
     fn plans_that_once_failed_hold() {
-        let plans = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/plans"));
-        let mut paths: Vec<_> = plans
-            .expect("the folder is there")
-            .map(|entry| entry.expect("readable").path())
-            .collect();
+        let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/plans");
+        let entries = std::fs::read_dir(folder).expect("the folder exists");
+        let mut paths: Vec<_> = entries.map(|it| it.expect("readable").path()).collect();
+        assert!(!paths.is_empty(), "{folder} has no plans");
         paths.sort();
-        for path in sample(1, paths) {
-            let text = std::fs::read_to_string(&path).expect("readable");
-            let plan: Plan = text.parse().expect("a plan");
-            if let Err(failure) = shrink::attempt(&plan, false) {
-                panic!("{}: {}", path.display(), failure.what);
+
+        let replay = |path| {
+            let plan = super::read(path)?;
+            shrink::attempt(&plan, false).map_err(|failure| failure.what)
+        };
+        let next = AtomicUsize::new(0);
+        let failures = Mutex::new(Vec::new());
+        thread::scope(|scope| {
+            for _ in 0..thread::available_parallelism().map_or(1, NonZero::get) {
+                scope.spawn(|| {
+                    while let Some(path) = paths.get(next.fetch_add(1, Ordering::Relaxed)) {
+                        if let Err(why) = replay(path) {
+                            let failure = format!("{}: {why}", path.display());
+                            failures.lock().expect("not poisoned").push(failure);
+                        }
+                    }
+                });
             }
-        }
+        });
+
+        let mut failures = failures.into_inner().expect("not poisoned");
+        failures.sort();
+        assert!(
+            failures.is_empty(),
+            "{} of {} plans failed:\n{}",
+            failures.len(),
+            paths.len(),
+            failures.join("\n")
+        );
     }
 }
