@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io::{IsTerminal, Write};
 use std::ops::Range;
 use std::panic;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -147,6 +147,43 @@ pub(crate) struct How {
     pub(crate) at_most: Duration,
 }
 
+/// The seeds of a range, until a time limit has passed.
+///
+/// The first seed is exempt from the limit, so that a run cannot pass without simulating anything.
+pub(crate) struct TimedSeeds {
+    seeds: Range<u64>,
+    began: Instant,
+    limit: Duration,
+    started: usize,
+}
+
+impl TimedSeeds {
+    pub(crate) fn new(seeds: Range<u64>, limit: Duration) -> TimedSeeds {
+        TimedSeeds {
+            seeds,
+            began: Instant::now(),
+            limit,
+            started: 0,
+        }
+    }
+
+    /// Returns how many seeds have been handed out.
+    pub(crate) fn started(&self) -> usize {
+        self.started
+    }
+}
+
+impl Iterator for TimedSeeds {
+    type Item = u64;
+
+    fn next(&mut self) -> Option<u64> {
+        if self.started > 0 && self.began.elapsed() >= self.limit {
+            return None;
+        }
+        self.seeds.next().inspect(|_| self.started += 1)
+    }
+}
+
 /// Lives through many seeds, a few at a time.
 pub(crate) fn run(seeds: Range<u64>, scale: Scale, how: &How) -> Campaign {
     let How {
@@ -154,19 +191,17 @@ pub(crate) fn run(seeds: Range<u64>, scale: Scale, how: &How) -> Campaign {
         fail_fast,
         at_most,
     } = *how;
-    let began = Instant::now();
-    let next = AtomicU64::new(seeds.start);
     let stop = AtomicBool::new(false);
-    let progress = Progress::new(seeds.end.saturating_sub(seeds.start));
+    let progress = Progress::new(seeds.end.saturating_sub(seeds.start), at_most);
+    let seeds = Mutex::new(TimedSeeds::new(seeds, at_most));
+    let next_seed = || seeds.lock().unwrap_or_else(PoisonError::into_inner).next();
     let state = Mutex::new((Campaign::default(), progress));
     std::thread::scope(|scope| {
         for _ in 0..jobs {
             scope.spawn(|| {
-                while !stop.load(Ordering::Relaxed) && began.elapsed() < at_most {
-                    let seed = next.fetch_add(1, Ordering::Relaxed);
-                    if seed >= seeds.end {
-                        return;
-                    }
+                while !stop.load(Ordering::Relaxed)
+                    && let Some(seed) = next_seed()
+                {
                     let outcome = attempt(&Plan::draw(seed, scale), false);
                     let mut state = state.lock().unwrap_or_else(PoisonError::into_inner);
                     let (campaign, progress) = &mut *state;
@@ -192,17 +227,19 @@ pub(crate) fn run(seeds: Range<u64>, scale: Scale, how: &How) -> Campaign {
 /// A bar on a terminal, a line now and then elsewhere.
 struct Progress {
     all: u64,
+    limit: Duration,
     began: Instant,
     shown: Instant,
     terminal: bool,
 }
 
 impl Progress {
-    fn new(all: u64) -> Progress {
+    fn new(all: u64, limit: Duration) -> Progress {
         let terminal = std::io::stderr().is_terminal();
         let now = Instant::now();
         Progress {
             all,
+            limit,
             began: now,
             shown: now,
             terminal,
@@ -222,9 +259,10 @@ impl Progress {
         let done = campaign.seeds + failed as u64;
         let real_s = self.began.elapsed().as_secs_f64();
         let left_s = real_s / done as f64 * (self.all - done) as f64;
+        let left_s = left_s.min(self.limit.as_secs_f64() - real_s).max(0.0);
         let speed = campaign.total.virtual_time.as_secs_f64() / real_s;
         const WIDTH: usize = 30;
-        let filled = (done as f64 / self.all as f64 * WIDTH as f64) as usize;
+        let filled = (real_s / (real_s + left_s) * WIDTH as f64) as usize;
         let bar = format!("{}{}", "#".repeat(filled), " ".repeat(WIDTH - filled));
         let line = format!(
             "[{bar}] {done} of {} seeds, {failed} failed, {speed:.0} times real time, {left_s:.0} s left",

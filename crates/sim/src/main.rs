@@ -67,7 +67,7 @@ use std::time::{Duration, Instant};
 
 use mimalloc::MiMalloc;
 
-use crate::campaign::{Campaign, How};
+use crate::campaign::{Campaign, How, TimedSeeds};
 use crate::plan::{Plan, Scale, Scenario};
 
 /// A world is made of small things that live for a moment: a fifth of its time went into the system's allocator.
@@ -78,8 +78,8 @@ const USAGE: &str = "usage: sim --seed N [--trace] [--shrink] [--seconds S]
        sim --seeds A..B [--jobs J] [--shrink] [--fail-fast] [--minutes M]
            [--seconds S] [--auto | --sites | --plant | --pair | --take-over | --elect | --newcomers | --replicas | --bench]
        sim --plan FILE [--trace]
-       sim --services --seeds A..B [--trace]
-       sim --topology --seeds A..B
+       sim --services --seeds A..B [--minutes M] [--trace]
+       sim --topology --seeds A..B [--minutes M]
 
   --seed N      lives through one seed
   --seeds A..B  lives through all seeds from A up to, not including, B
@@ -88,7 +88,7 @@ const USAGE: &str = "usage: sim --seed N [--trace] [--shrink] [--seconds S]
   --print       prints what a seed makes of a world, and lives through nothing
   --shrink      makes what fails as short as it can, and prints it
   --fail-fast   stops at the first failure
-  --minutes M   begins no seed after M minutes of real time
+  --minutes M   starts no further seed after M minutes of real time, for example 0.5
   --jobs J      so many seeds at a time (default 2)
   --seconds S   virtual seconds of faults before all heals (default 600)
   --auto        one to seven nodes that were told no voters; faults begin when they are a cluster
@@ -126,8 +126,8 @@ fn main() -> ExitCode {
         return ExitCode::from(2);
     };
     let plan = match &arguments.what {
-        What::Seeds(seeds) if arguments.services => return run_services(seeds, arguments.trace),
-        What::Seeds(seeds) if arguments.topology => return run_topology(seeds),
+        What::Seeds(seeds) if arguments.services => return run_services(seeds.clone(), &arguments),
+        What::Seeds(seeds) if arguments.topology => return run_topology(seeds.clone(), &arguments),
         What::Seeds(seeds) => return run_campaign(seeds.clone(), &arguments),
         What::Seed(seed) => Plan::draw(*seed, arguments.scale),
         What::Plan(path) => match read(path) {
@@ -175,9 +175,10 @@ fn run_one(plan: &Plan, arguments: &Arguments) -> ExitCode {
     }
 }
 
-fn run_services(seeds: &Range<u64>, traces: bool) -> ExitCode {
-    let failed = services::run(seeds.clone(), traces);
-    let held = seeds.clone().count() - failed.len();
+fn run_services(seeds: Range<u64>, arguments: &Arguments) -> ExitCode {
+    let mut seeds = TimedSeeds::new(seeds, arguments.how.at_most);
+    let failed = services::run(&mut seeds, arguments.trace);
+    let held = seeds.started() - failed.len();
     println!(
         "seeds        {held} held, {} failed {failed:?}",
         failed.len()
@@ -185,13 +186,14 @@ fn run_services(seeds: &Range<u64>, traces: bool) -> ExitCode {
     ExitCode::from(u8::from(!failed.is_empty()))
 }
 
-fn run_topology(seeds: &Range<u64>) -> ExitCode {
+fn run_topology(seeds: Range<u64>, arguments: &Arguments) -> ExitCode {
+    let mut seeds = TimedSeeds::new(seeds, arguments.how.at_most);
     let topology::Outcome {
         sound_sites,
         losses,
         failed,
-    } = topology::run(seeds.clone());
-    let held = seeds.clone().count() - failed.len();
+    } = topology::run(&mut seeds);
+    let held = seeds.started() - failed.len();
     println!(
         "seeds        {held} held, {} failed {failed:?}",
         failed.len()
@@ -255,8 +257,8 @@ fn parse(arguments: impl Iterator<Item = String>) -> Option<Arguments> {
             "--print" => arguments.print = true,
             "--shrink" => arguments.shrink = true,
             "--minutes" => {
-                let minutes: u64 = flags.next()?.parse().ok()?;
-                arguments.how.at_most = Duration::from_secs(minutes.checked_mul(60)?);
+                let minutes = flags.next()?.parse::<f64>().ok().filter(|it| *it > 0.0)?;
+                arguments.how.at_most = Duration::try_from_secs_f64(minutes * 60.0).ok()?;
             }
             "--fail-fast" => arguments.how.fail_fast = true,
             "--bench" => arguments.scale.scenario = Scenario::Bench,
@@ -271,7 +273,8 @@ fn parse(arguments: impl Iterator<Item = String>) -> Option<Arguments> {
             _ => return None,
         }
     }
-    arguments.what = what.filter(|what| !arguments.services || matches!(what, What::Seeds(_)))?;
+    let needs_range = arguments.services || arguments.topology;
+    arguments.what = what.filter(|what| !needs_range || matches!(what, What::Seeds(_)))?;
     Some(arguments)
 }
 
@@ -285,7 +288,7 @@ mod tests {
 
     use testsize::{is_full, sized};
 
-    use crate::campaign::How;
+    use crate::campaign::{How, TimedSeeds};
     use crate::plan::{Plan, Scale, Scenario};
     use crate::{campaign, shrink};
 
@@ -307,6 +310,23 @@ mod tests {
         assert!(is_taken("--seeds 5..6 --jobs 1"));
         assert!(!is_taken("--seeds 5..5"));
         assert!(!is_taken("--seeds 5..6 --jobs 0"));
+        assert!(!is_taken("--topology --seed 5"));
+        for minutes in ["0", "-1", "nan", "inf"] {
+            assert!(!is_taken(&format!("--seeds 5..6 --minutes {minutes}")));
+        }
+    }
+
+    #[test]
+    fn minutes_may_be_a_fraction() {
+        let words = ["--seeds", "5..6", "--minutes", "0.5"].map(str::to_owned);
+        let arguments = super::parse(words.into_iter()).expect("valid");
+        assert_eq!(arguments.how.at_most, Duration::from_secs(30));
+    }
+
+    #[test]
+    fn only_the_first_seed_starts_once_the_time_is_up() {
+        assert!(TimedSeeds::new(5..9, Duration::ZERO).eq([5]));
+        assert!(TimedSeeds::new(5..9, Duration::MAX).eq(5..9));
     }
 
     #[test]

@@ -17,7 +17,6 @@ mod maintenance;
 mod program;
 mod promise;
 
-use std::ops::Range;
 use std::time::Duration;
 
 use raft::Time;
@@ -35,7 +34,7 @@ const NAME: &str = "collector";
 const TROUBLE: Duration = Duration::from_secs(600);
 
 /// Runs these seeds, and returns those that failed. Each failed seed is printed at once, after its panic message.
-pub(crate) fn run(seeds: Range<u64>, traces: bool) -> Vec<u64> {
+pub(crate) fn run(seeds: impl Iterator<Item = u64>, traces: bool) -> Vec<u64> {
     let live = |seed| {
         Plant::new(seed, traces).live();
         Plant::new(seed, traces).with_files().live();

@@ -13,7 +13,6 @@ mod network;
 mod program;
 
 use std::collections::BTreeSet;
-use std::ops::Range;
 use std::time::Duration;
 
 use replica::Tiebreaker;
@@ -150,7 +149,7 @@ pub(crate) struct Outcome {
     pub(crate) failed: Vec<u64>,
 }
 
-pub(crate) fn run(seeds: Range<u64>) -> Outcome {
+pub(crate) fn run(seeds: impl Iterator<Item = u64>) -> Outcome {
     let mut outcome = Outcome::default();
     for seed in seeds {
         outcome.sound_sites += usize::from(Layout::draw(seed).is_sound());
