@@ -120,12 +120,15 @@ async fn a_legacy_fleet_follows_a_cluster() {
     .await;
     until("calm", || nodes.iter().all(|node| legacy(node).follows)).await;
 
-    let led_until_now: Vec<u64> = fleet.iter().map(LegacyProcess::times_led).collect();
+    let led_until_now: Vec<u64> = fleet[1..].iter().map(LegacyProcess::times_led).collect();
     let leads = |node: &RaftNode| node.role() == Some(raft_over_mqtt::Role::Leader);
     for _ in 0..2 {
         let at = nodes.iter().position(leads).unwrap_or_default();
         nodes.remove(at).shutdown().await.expect("a clean end");
     }
+    // Its departure is checked last, because it takes 9 s.
+    let mut changes = nodes[0].presence_manager().changes();
+    fleet.remove(0);
     // The one that is left cannot win an election: longer than any of theirs waits for a heartbeat.
     let so_far = listener.heard().len();
     let said = || listener.heard().split_off(so_far);
@@ -137,9 +140,7 @@ async fn a_legacy_fleet_follows_a_cluster() {
     let led_now: Vec<u64> = fleet.iter().map(LegacyProcess::times_led).collect();
     assert_eq!(led_now, led_until_now, "one of them led meanwhile");
 
-    let mut changes = nodes[0].presence_manager().changes();
-    fleet.remove(0);
-    until("its departure", || legacy(&nodes[0]).nodes == 2).await;
+    until("the departure", || legacy(&nodes[0]).nodes == 2).await;
     let mut departed = Vec::new();
     while let Ok(Some(change)) =
         tokio::time::timeout(Duration::from_millis(100), changes.next()).await

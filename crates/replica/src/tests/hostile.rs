@@ -14,7 +14,7 @@ use raft::{Durable, NodeKey, Settings};
 
 use super::world::{Member, Outcome, World, cluster_key, name};
 use crate::presence::{Condition, MAX_NODES, PresenceEvent, Status};
-use crate::replica::{Config, Event};
+use crate::replica::{Config, Event, Input};
 use crate::{Publish, Refused};
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -624,14 +624,15 @@ fn floods_stay_within_bounds() {
         world.inject("a", &frame.topic, &frame.payload);
         world.captured.clear();
     };
-    for n in 0..MAX_PEERS + 500 {
+    // Each process beyond the limit costs a search for the one to forget.
+    for n in 0..MAX_PEERS + testsize::sized(20, 500) {
         flood(&mut world, n);
     }
     let (peers, kept_bytes) = world.node("a").replica.peers().sizes();
     assert_eq!(peers, MAX_PEERS);
     assert!(kept_bytes <= MAX_KEPT_TOTAL);
     let condition = Condition::plain("learner", 0);
-    for n in 0..MAX_NODES + 500 {
+    let birth = |n: usize| {
         let who = name(&format!("n{n}"));
         let speaker = Speaker {
             root: "raft/plant",
@@ -640,8 +641,12 @@ fn floods_stay_within_bounds() {
             incarnation: Incarnation([3; 16]),
             session: Session::first(1),
         };
-        let birth = Status::online(&config.ring, speaker, 1, &condition);
-        world.inject("a", &format!("raft/plant/nodes/{who}/status"), &birth);
+        let status = Status::online(&config.ring, speaker, 1, &condition);
+        Input::received(format!("raft/plant/nodes/{who}/status"), status)
+    };
+    // In batches, as a flooded node reads them.
+    for batch in Vec::from_iter(0..MAX_NODES + 500).chunks(256) {
+        world.step(&name("a"), batch.iter().copied().map(birth).collect());
     }
     assert!(world.node("a").replica.active_nodes().len() <= MAX_NODES + 1);
     world.nodes.get_mut(&name("a")).unwrap().events.clear();

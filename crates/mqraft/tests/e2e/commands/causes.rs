@@ -65,8 +65,8 @@ fn a_wrong_cluster_prefix_or_key_is_named() {
         ask(words).expect_failure(code, why);
     }
     let run = bench.process(&format!("run {broker} --cluster-key-file right -- true"));
-    run.expect_log("use --cluster plant-a");
     let watch = bench.process(&format!("leader --watch {broker} --cluster-key-file right"));
+    run.expect_log("use --cluster plant-a");
     watch.expect_log("use --cluster plant-a");
     let joiner = bench.launch_node("c", "--join");
     joiner.expect_log("give this node its --cluster");
