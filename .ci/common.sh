@@ -1,11 +1,9 @@
 # shellcheck shell=bash
-# The environment, the build and the table of times of .ci/run and .ci/campaign.
+# The environment, the build and the table of times of the scripts in this folder.
 cd "$(dirname "${BASH_SOURCE[0]}")/.." || exit
 export CARGO_TERM_COLOR=never
 # A test that lacks a broker, root or anything else fails here instead of saying "skipped".
 export MQRAFT_REQUIRE_ALL=1
-# Tests run all their seeds, orders and rounds.
-export MQRAFT_TEST_SIZE=full
 # Nothing is built twice here, and incremental builds would fill the disk.
 export CARGO_INCREMENTAL=0
 

@@ -1,10 +1,14 @@
 #!/usr/bin/env bash
-# usage: scripts/test.sh [--full] [--install] [--list-skipped] [ARGUMENTS OF cargo test…]
+# usage: scripts/test.sh [--all | --rest] [--full] [--install] [--list-skipped] [ARGUMENTS OF cargo test…]
 #
-# Runs `cargo test --workspace`, and ends with `N passed, N failed, N skipped`. It needs only Rust and a C compiler.
-# Without Mosquitto the tests use the embedded broker; those that need root or a missing program are skipped. With
-# MQRAFT_REQUIRE_ALL=1 they fail instead.
+# Runs the quick tests, and ends with `N passed, N failed, N skipped`. These are the unit tests, the doc tests, the tests
+# on virtual time, and those that scripts/quick-tests.txt names. Arguments for cargo choose among all tests instead.
 #
+# It needs only Rust and a C compiler. Without Mosquitto the tests use the embedded broker; those that need root or a
+# missing program are skipped. With MQRAFT_REQUIRE_ALL=1 they fail instead.
+#
+#   --all            also runs the other tests with sockets and real processes
+#   --rest           runs only the tests that the last quick run left out or skipped
 #   --full           runs every seed and round, with the full load and the bounds on real time, and needs an idle
 #                    machine; the same as MQRAFT_TEST_SIZE=full
 #   --install        first installs the programs that the tests start from Debian's packages, which needs root
@@ -12,7 +16,12 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-installer='' lists_skipped=''
+# The test programs that wait in real time.
+real_time_programs=(--test e2e --test library --test sessions --test brokers)
+# The names of the tests that the last quick run did not run.
+not_run=${CARGO_TARGET_DIR:-target}/tests-not-run
+
+choice=quick installer='' lists_skipped=''
 while true; do
   case "${1:-}" in
     --install)
@@ -21,12 +30,18 @@ while true; do
         node:nodejs python3:python3 xz:xz-utils pgrep:procps &
       installer=$!
       ;;
+    --all | --rest) choice=${1#--} ;;
     --full) export MQRAFT_TEST_SIZE=full ;;
     --list-skipped) lists_skipped=1 ;;
     *) break ;;
   esac
   shift
 done
+if [ "$choice" = rest ] && { [ $# != 0 ] || [ ! -s "$not_run" ]; }; then
+  echo "--rest takes no arguments for cargo, and needs an earlier run of scripts/test.sh without arguments." >&2
+  exit 2
+fi
+if [ $# != 0 ]; then choice=all; fi
 
 # A test that is interrupted cannot remove its files. Brokers that give up root must be able to reach theirs.
 scratch=$(mktemp -d)
@@ -46,9 +61,30 @@ leftover_processes() {
   grep -lsF "TMPDIR=$scratch/tmp" /proc/[0-9]*/environ | cut -d / -f 3 || true
 }
 
-# `cargo test` does not build the packages' native libraries, which a test loads.
-cargo build --locked --workspace --lib --examples --tests
+# The sorted names of the tests that wait in real time.
+list_real_time_tests() {
+  cargo test --quiet --workspace --locked "${real_time_programs[@]}" -- --list "$@" | sed -n 's/: test$//p' | sort
+}
+
+# `cargo test` does not build the packages' native libraries. Only tests that are not quick load them.
+case "$choice $* " in
+  quick*) cargo build --locked --workspace --examples --tests ;;
+  *" --profile "* | *" --release "*) ;;
+  *) cargo build --locked --workspace --lib --examples --tests ;;
+esac
 [ -z "$installer" ] || wait "$installer"
+
+# shellcheck disable=SC2046  # The names of tests contain no spaces.
+case $choice in
+  quick)
+    list_real_time_tests >"$scratch/listed"
+    list_real_time_tests --ignored >"$scratch/ignored"
+    sed -n 's/^\([a-z][^ ]*\).*/^\1/p' scripts/quick-tests.txt >"$scratch/quick"
+    comm -23 "$scratch/listed" "$scratch/ignored" | grep -v -f "$scratch/quick" >"$scratch/left-out"
+    set -- -- --exact $(sed 's/^/--skip=/' "$scratch/left-out")
+    ;;
+  rest) set -- --tests -- --exact $(cat "$not_run") ;;
+esac
 
 result=0
 TMPDIR=$scratch/tmp cargo test --workspace --locked --no-fail-fast "$@" 2>&1 | tee "$scratch/output" || result=$?
@@ -77,6 +113,8 @@ read -r passed failed ignored < <(awk -v skipped="$skipped" '
   /^  process didn.t exit successfully: .*\/deps\// { failed++ }
   END { print (passed > skipped ? passed - skipped : 0), failed + 0, ignored + 0 }' "$scratch/output")
 
+if [ "$choice" = quick ]; then cut -f 2 "$scratch/reasons" | cat - "$scratch/left-out" >"$not_run"; fi
+
 if [ "$skipped" != 0 ]; then
   if [ -n "$lists_skipped" ]; then
     awk -F '\t' '$1 != why { why = $1; print "\nSkipped: " why } { print "  " $2 }' "$scratch/reasons"
@@ -100,6 +138,9 @@ if [ "$result" != 0 ] && [ "$failed" = 0 ]; then
 elif [ $((passed + failed + skipped)) = 0 ]; then
   echo "No test matches these arguments."
   result=1
+fi
+if [ "$choice" = quick ]; then
+  echo "Left out: $(grep -c . "$scratch/left-out") slower tests with sockets and real processes. --all runs them too."
 fi
 if [ "$size" = sample ]; then echo "Size: sample. --full adds seeds, load and time limits."; else echo "Size: $size."; fi
 echo "$passed passed, $failed failed, $skipped skipped"

@@ -1,5 +1,5 @@
-# Runs .ci/run as root on Debian, whose packages it installs, the library's tests on Windows, and the README's two
-# commands on macOS.
+# Runs .ci/run as root on Debian, whose packages it installs, the library's tests on Windows, and the demo and
+# all tests on macOS.
 #
 # NOT RUN: this workflow is checked with actionlint only. .ci/run itself runs before every change lands.
 name: ci
@@ -62,4 +62,4 @@ jobs:
           persist-credentials: false
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal
       - run: cargo run -- demo --exit
-      - run: scripts/test.sh
+      - run: scripts/test.sh --all
