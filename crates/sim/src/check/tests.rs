@@ -9,6 +9,7 @@ use std::sync::OnceLock;
 use raft::LeaseEpoch;
 
 use super::*;
+use crate::history::tests::Run;
 use crate::world::World;
 
 /// What the judge of a run was told.
@@ -35,9 +36,7 @@ impl Record {
 
     /// A run with several elections, claims and votes.
     fn of_a_run() -> Record {
-        static RECORD: OnceLock<Record> = OnceLock::new();
-        let run = RECORD.get_or_init(|| World::lived(RUN).judges.remove(0).record);
-        run.clone()
+        shared_run().record.clone()
     }
 
     /// Which checker objects to this record, if any does, and what it says.
@@ -88,7 +87,22 @@ impl Record {
 }
 
 /// A run with something in it for every checker.
-pub(crate) const RUN: &str = include_str!("../../plans/what_checkers_are_tried_on.txt");
+pub(crate) struct SharedRun {
+    record: Record,
+    pub(crate) history: Run,
+}
+
+/// Simulates the run once for all tests that alter it.
+pub(crate) fn shared_run() -> &'static SharedRun {
+    static RUN: OnceLock<SharedRun> = OnceLock::new();
+    RUN.get_or_init(|| {
+        let mut world = World::lived(include_str!("../../plans/what_checkers_are_tried_on.txt"));
+        SharedRun {
+            history: Run::of(&world),
+            record: world.judges.remove(0).record,
+        }
+    })
+}
 
 /// Runs each function as a case of one test, and names those that fail.
 macro_rules! cases {

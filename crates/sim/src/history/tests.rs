@@ -1,12 +1,10 @@
 //! What callers of a real run were told, with one answer altered.
 
 use std::panic::{self, AssertUnwindSafe};
-use std::sync::OnceLock;
 
 use replica::Written;
 
 use super::*;
-use crate::check::tests::RUN;
 use crate::world::World;
 
 /// A run that is over.
@@ -28,15 +26,10 @@ pub(crate) fn objects(checker: Checker, check: impl FnOnce()) {
 
 impl Run {
     pub(crate) fn lived() -> Run {
-        static RUN: OnceLock<Run> = OnceLock::new();
-        RUN.get_or_init(Run::live).clone()
+        crate::check::tests::shared_run().history.clone()
     }
 
-    fn live() -> Run {
-        // Callers wait longer: a search for an order then comes to an end.
-        let plan = RUN.replace("operation_every 0.030000", "operation_every 0.300000");
-        assert_ne!(plan, RUN, "the plan says how often callers call");
-        let world = World::lived(&plan);
+    pub(crate) fn of(world: &World) -> Run {
         let replicas = world.hosts.iter().filter_map(|host| host.replica());
         let stores = replicas.map(|replica| {
             let (name, store) = (replica.name().clone(), replica.store());
