@@ -6,10 +6,12 @@
 
 #![allow(deprecated, dead_code)]
 
+mod counter;
 mod election;
 mod messaging;
 mod names;
 mod operations;
+mod options;
 mod services;
 mod stored;
 

@@ -3,6 +3,7 @@
 //! Each function returns false in the second run, which goes on with the test, and true in the first, which is then
 //! done. The test is skipped where there are no namespaces, and panics with the second run's output if that fails.
 
+use std::path::Path;
 use std::process::Command;
 
 use crate::{skip, temp_dir};
@@ -23,6 +24,18 @@ pub fn rerun_with_hosts(hosts: &str) -> bool {
     rerun("mount", |command| {
         let script = r#"mount --bind "$0" /etc/hosts && exec "$@""#;
         command.args(["sh", "-c", script]).arg(&file);
+    })
+}
+
+/// Runs the current test again in a mount namespace, as the arguments of `script`. Returns false in that second run.
+///
+/// # Panics
+///
+/// If the second run fails.
+#[must_use]
+pub fn rerun_with_mounts(script: &Path) -> bool {
+    rerun("mount", |command| {
+        command.arg(script);
     })
 }
 

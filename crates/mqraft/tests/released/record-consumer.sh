@@ -13,8 +13,6 @@ out=$(realpath -m "$2")
 mkdir "$work/consumer"
 cd "$work/consumer"
 
-subscriptions() { sed -nE 's/^[0-9]+: (consumer-[^ ]+ [012] .*)/\1/p' "$work/mosquitto.log"; }
-has_subscribed() { (($(subscriptions | wc -l) >= $1)); }
 has_stored() { grep -rqF "$1" "$work/state"; }
 
 for crashes in {0..8}; do
@@ -28,7 +26,7 @@ for crashes in {0..8}; do
 done
 has_stored '"back_off":300000'
 
-subscriptions | sort -u >session.txt
+subscriptions | grep ' in$' | sort -u >session.txt
 retained -t 'raft/default/consumers/#' -v >retained.txt
 mv "$work"/state/raft-over-mqtt/*/gw-1 data
 mkdir -p "$out"

@@ -31,6 +31,8 @@ cut_power "${pids[1]}"
 pids=("${pids[0]}")
 await both_are_offline
 retained -t '#' -F '%t %x' >retained.txt
+# These describe the recording machine, and would stop the nodes on any other. record-hardware.sh records them.
+rm -f ./*/mqraft.machine ./*/data/.machine
 sed -i "s|$PWD|@DIR@|g; s|:$port|:@PORT@|g" ./*/mqraft.toml
 mkdir -p "$out"
 tar --sparse --format=posix -czf "$out/lone-machine.tar.gz" .

@@ -23,10 +23,12 @@ ask put 'ключ/ü 1' 'snow ☃' >/dev/null
 ask add count 41 >/dev/null
 ask add count >/dev/null
 ask delete door/3 >/dev/null
-ask put held yes --lease "$(ask lease grant 1440m | head -n 1)" >/dev/null
+ask lease grant 1440m | sed -n 1p >"$work/lease"
+ask put held yes --lease "$(<"$work/lease")" >/dev/null
 ask settings --lease 1500ms >/dev/null
 ask list >"$work/saved.txt"
 ask snapshot save "$work/saved.snapshot" >/dev/null
+ask member list >"$work/members.txt"
 kill -9 "${pids[3]}" # c stays behind.
 for door in 6 7; do ask put "door/$door" "open $door" >/dev/null; done
 ask list >"$work/expected.txt"
@@ -72,7 +74,7 @@ flags() {
 mkdir -p "$out"
 flags >"$out/flags.txt"
 echo released >"$out/cluster.txt"
-cp -r "$work"/{cluster.key,saved.snapshot,saved.txt,expected.txt,settings.txt,a,b,c,sites} "$out"
+cp -r "$work"/{cluster.key,saved.snapshot,saved.txt,expected.txt,settings.txt,members.txt,lease,a,b,c,sites} "$out"
 find "$out" -name LOCK -delete
 # Segments are filled up with zeros, which the test adds again.
 python3 - "$out" <<'PY'

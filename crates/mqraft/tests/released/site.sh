@@ -31,11 +31,16 @@ await() {
 ask() { "$program" "$@" --config gw-1/mqraft.toml; }
 status_has() { grep -Eq "$1" <<<"$(ask status)"; }
 retained() { mosquitto_sub -h 127.0.0.1 -p "$port" --retained-only -W 1 "$@" 2>/dev/null || true; }
+subscriptions() { sed -nE 's/^[0-9]+: (consumer-[^ ]+ [012] .*)/\1/p' "$work/mosquitto.log"; }
+has_subscribed() { (($(subscriptions | grep -c ' in$') >= $1)); }
 both_are_offline() { [ "$(retained -t 'raft/pair/nodes/+/status' | grep -c offline)" = 2 ]; }
 
 port=$(python3 -c 'import socket; s = socket.socket(); s.bind(("127.0.0.1", 0)); print(s.getsockname()[1])')
 printf 'listener %s 127.0.0.1\nallow_anonymous true\n' "$port" >"$work/mosquitto.conf"
 printf 'log_type %s\n' error warning notice subscribe >>"$work/mosquitto.conf"
+if [ -n "${is_persistent:-}" ]; then
+  printf 'user root\nlog_type debug\npersistence true\npersistence_location %s/\n' "$work" >>"$work/mosquitto.conf"
+fi
 mosquitto -c "$work/mosquitto.conf" 2>"$work/mosquitto.log" &
 pids+=($!)
 await mosquitto_pub -h 127.0.0.1 -p "$port" -t up -n

@@ -187,3 +187,9 @@ mod since_f4dab55 {
         use raft_over_mqtt::blocking::{Messaging, Output, Subscription};
     }
 }
+
+mod since_d7ad6f4 {
+    use raft_over_mqtt::admin::Health;
+    use raft_over_mqtt::blocking::Kv;
+    use raft_over_mqtt::messaging::{ConsumeOptions, ConsumerStatus, LastWill, Properties};
+}

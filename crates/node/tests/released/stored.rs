@@ -7,6 +7,7 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, UNIX_EPOCH};
 
+use raft_over_mqtt::messaging::ConsumeOptions;
 use raft_over_mqtt::state_machine::Replicated;
 use raft_over_mqtt::{Error, RaftNode};
 use serde_json::Value;
@@ -18,12 +19,15 @@ use super::election::Account;
 use crate::common::{NAMES, SOON, mqtt, start_all, until, within};
 
 /// The releases that have consumers, oldest first.
-const RELEASES: [&str; 1] = ["f4dab55"];
+const RELEASES: [&str; 2] = ["f4dab55", "d7ad6f4"];
+
+/// The releases whose consumers can count exactly and have dead letters.
+pub(super) const RELEASES_WITH_OPTIONS: &[&str] = RELEASES.split_at(1).1;
 
 /// Long enough that a busy machine does not interrupt a consumer.
 const LEASE: Duration = Duration::from_secs(3);
 
-fn unpack(release: &str, archive: &str) -> TempDir {
+pub(super) fn unpack(release: &str, archive: &str) -> TempDir {
     let recordings = Path::new(env!("CARGO_MANIFEST_DIR")).join("../mqraft/tests/released");
     let (dir, mut tar) = (testkit::temp_dir(), Command::new("tar"));
     tar.arg("-xmf").arg(recordings.join(release).join(archive));
@@ -31,7 +35,7 @@ fn unpack(release: &str, archive: &str) -> TempDir {
     dir
 }
 
-/// The files of `record-consumer.sh`, and a broker that has the consumer's session.
+/// The files of `record-consumer.sh` or `record-attempts.sh`, and a broker that has the consumer's session.
 struct RecordedConsumer {
     broker: Broker,
     dir: TempDir,
@@ -39,9 +43,13 @@ struct RecordedConsumer {
 
 impl RecordedConsumer {
     fn restore(release: &str) -> RecordedConsumer {
+        RecordedConsumer::restore_from(release, "consumer.tar.gz")
+    }
+
+    fn restore_from(release: &str, archive: &str) -> RecordedConsumer {
         let consumer = RecordedConsumer {
             broker: Broker::start(),
-            dir: unpack(release, "consumer.tar.gz"),
+            dir: unpack(release, archive),
         };
         consumer.restore_session();
         consumer
@@ -175,19 +183,53 @@ async fn the_back_off_that_a_release_stored_continues() {
     }
 }
 
+/// The release had made five attempts at the message, so with that limit it is given up without another.
+#[tokio::test]
+async fn the_attempts_that_a_release_stored_end_in_the_same_dead_letter() {
+    require!(program_or_skip("tar"));
+    for release in RELEASES_WITH_OPTIONS {
+        let consumer = RecordedConsumer::restore_from(release, "attempts.tar.gz");
+        consumer.publish(&[("in", "poison")]).await;
+        let client = mqtt(&consumer.broker.url()).messaging();
+        let mut letters = within(SOON, client.subscribe("dead")).await.unwrap();
+
+        let node = consumer.start("data").await;
+        let options = ConsumeOptions::default().dead_letter("dead", 5);
+        let mut calls = 0;
+        let consuming = node.consume_with("forwarder", ["in"], options, async |_, _| {
+            calls += 1;
+            Err::<(), Box<dyn std::error::Error>>("another attempt".into())
+        });
+        let letter = tokio::select! {
+            ended = consuming => panic!("the consumer ended: {ended:?}"),
+            letter = within(SOON, letters.next()) => letter.unwrap(),
+        };
+        assert_eq!(calls, 0);
+
+        let letter: Value = letter.text().parse().unwrap();
+        let mut recorded: Value = consumer.read("letter.json").parse().unwrap();
+        (recorded["payload"], recorded["attempts"]) = ("poison".into(), 5.into());
+        for (field, value) in recorded.as_object().unwrap() {
+            assert_eq!(&letter[field], value, "{field}");
+        }
+    }
+}
+
 /// The recording has the default directories of three killed nodes of `elect`, after 1,500 commands.
 #[tokio::test(flavor = "multi_thread")]
 async fn nodes_of_elect_keep_the_keys_and_the_machine_of_a_release() {
     require!(program_or_skip("tar"));
-    let (broker, dir) = (Broker::start(), unpack("f4dab55", "elect.tar.gz"));
-    let nodes = start_all(NAMES, |name| {
-        let recorded = format!("{name}/raft-over-mqtt/raft_default@127.0.0.1-28883/{name}");
-        let node = RaftNode::elect(broker.url(), name).unwrap();
-        node.data_dir(dir.path().join(recorded))
-    })
-    .await;
-    let kv = nodes[0].kv().with_timeout(SOON);
-    assert_eq!(kv.get_str("door").await.unwrap().as_deref(), Some("shut"));
-    let account = Replicated::<Account>::open(&kv, "account").await.unwrap();
-    assert_eq!(account.submit(1).await.unwrap(), 10_501);
+    for release in RELEASES {
+        let (broker, dir) = (Broker::start(), unpack(release, "elect.tar.gz"));
+        let nodes = start_all(NAMES, |name| {
+            let recorded = format!("{name}/raft-over-mqtt/raft_default@127.0.0.1-28883/{name}");
+            let node = RaftNode::elect(broker.url(), name).unwrap();
+            node.data_dir(dir.path().join(recorded))
+        })
+        .await;
+        let kv = nodes[0].kv().with_timeout(SOON);
+        assert_eq!(kv.get_str("door").await.unwrap().as_deref(), Some("shut"));
+        let account = Replicated::<Account>::open(&kv, "account").await.unwrap();
+        assert_eq!(account.submit(1).await.unwrap(), 10_501);
+    }
 }

@@ -5,14 +5,21 @@ use std::fs;
 
 use serde_json::Value;
 use testkit::recorded::{
-    Gateways, RELEASES, RELEASES_WITH_DIRECT, RELEASES_WITH_INIT, RELEASES_WITH_SERVICES,
-    RELEASES_WITH_SETUP, RecordedPair, recording, restore,
+    Gateways, RELEASES, RELEASES_WITH_DIRECT, RELEASES_WITH_HARDWARE, RELEASES_WITH_INIT,
+    RELEASES_WITH_SERVICES, RELEASES_WITH_SETUP, RecordedPair, complete_configuration, recording,
+    restore,
 };
 use testkit::{Answer, Bench, Process, eventually, sample, sized, todays_program};
 
 /// A command that has to succeed. In a sample it may wait for a slow machine to elect a leader.
 fn patient(words: &str) -> String {
     format!("{words} {}", sized("--timeout 60s", ""))
+}
+
+/// The names, ids and roles in the output of `member list`.
+fn identities(members: &str) -> Vec<Vec<&str>> {
+    let rows = members.lines().map(str::split_whitespace);
+    rows.map(|columns| columns.take(3).collect()).collect()
 }
 
 #[test]
@@ -48,6 +55,13 @@ fn a_cluster_goes_on_with_what_a_release_stored() {
         let ask = |words: &str| bench.run_ok(&patient(&format!("{words} {flags}")));
         assert_eq!(ask("list").stdout, expected("expected.txt"));
         assert_eq!(ask("settings").stdout, expected("settings.txt"));
+        // Not every recording has these two files.
+        if recorded.join("members.txt").exists() {
+            let members = ask("member list").stdout;
+            assert_eq!(identities(&members), identities(&expected("members.txt")));
+            let lease = ask(&format!("lease show {} -o json", expected("lease"))).json();
+            assert_eq!(lease["keys"], 1);
+        }
 
         // The one that was behind catches up: with another one gone, all depends on it.
         nodes[0].kill();
@@ -176,6 +190,12 @@ fn both_return_with_their_history_and_need_no_broker() {
 fn one_returns_and_takes_over() {
     for release in sample(1, RELEASES_WITH_DIRECT.iter().rev()) {
         let (pair, build) = (RecordedPair::restore_direct(release), todays_program());
+        // The node only waits during the recorded 20 s. The first half of the test runs the unchanged configuration.
+        let config = pair
+            .read("gw-2/mqraft.toml")
+            .replace("failover = \"8s\"", "failover = \"3s\"")
+            .replace("take-over-after = \"20s\"", "take-over-after = \"6s\"");
+        pair.bench.write("gw-2/mqraft.toml", config);
         let machines = [pair.start(build, "gw-2")];
         pair.await_healthy(build, "gw-2", &machines);
         machines[0].assert_logged("taking over without gw-1");
@@ -216,6 +236,40 @@ fn a_lone_machine_of_a_release_continues_and_its_invitation_still_works() {
                 .stdout,
             pair.read("keys.txt")
         );
+    }
+}
+
+/// An identifier under another name would be ignored, and one in another form would stop the machine after its upgrade.
+#[cfg(target_os = "linux")]
+#[test]
+fn the_hardware_record_of_a_release_admits_only_its_machine() {
+    if testkit::rerun_with_mounts(&recording("fake-board.sh")) {
+        return;
+    }
+    for release in RELEASES_WITH_HARDWARE {
+        let bench = Bench::start();
+        let mut tar = std::process::Command::new("tar");
+        tar.arg("-xpf")
+            .arg(recording(release).join("hardware.tar.gz"));
+        Answer::of(tar, &bench).expect_exit(0);
+        complete_configuration(&bench, "gw-1");
+
+        let node = "node --config gw-1/mqraft.toml";
+        for path in [
+            "/etc/machine-id",
+            "/proc/cpuinfo",
+            "/sys/class/dmi/id/board_serial",
+            "/sys/class/dmi/id/product_serial",
+            "/sys/class/dmi/id/product_uuid",
+            "/sys/firmware/devicetree/base/serial-number",
+        ] {
+            let own = fs::read(path).expect("an identifier");
+            fs::write(path, "Serial: 2").expect("another machine");
+            bench.run(node).expect_failure(7, "setup --moved");
+            fs::write(path, own).expect("the recorded machine");
+        }
+        let _node = bench.process(node);
+        bench.run_ok(&patient("put door shut --config gw-1/mqraft.toml"));
     }
 }
 

@@ -20,8 +20,8 @@ pub use pair::RecordedPair;
 const SEGMENT: u64 = 4 << 20;
 
 /// The commits of all releases, oldest first.
-pub const RELEASES: [&str; 6] = [
-    "e18bac1", "4ff7981", "9a4e16d", "ef91bca", "9175263", "f4dab55",
+pub const RELEASES: [&str; 7] = [
+    "e18bac1", "4ff7981", "9a4e16d", "ef91bca", "9175263", "f4dab55", "d7ad6f4",
 ];
 
 /// The releases that have `mqraft init` and `--auto`.
@@ -35,6 +35,23 @@ pub const RELEASES_WITH_DIRECT: &[&str] = RELEASES.split_at(3).1;
 
 /// The releases that have `mqraft setup`, `elect` and state machines.
 pub const RELEASES_WITH_SETUP: &[&str] = RELEASES.split_at(4).1;
+
+/// The releases whose `mqraft setup` records the machine's hardware.
+pub const RELEASES_WITH_HARDWARE: &[&str] = RELEASES.split_at(6).1;
+
+/// Returns the releases whose programs a test should run: all of them, unless `MQRAFT_ONLY_RELEASE` names one.
+///
+/// # Panics
+///
+/// If that variable names no release.
+pub fn selected(releases: &[&'static str]) -> Vec<&'static str> {
+    let mut releases = releases.to_vec();
+    if let Ok(only) = std::env::var("MQRAFT_ONLY_RELEASE") {
+        assert!(RELEASES.contains(&&*only), "{only:?} is not a release");
+        releases.retain(|release| *release == only);
+    }
+    releases
+}
 
 /// The program of the release with this commit, from the directory that `MQRAFT_RELEASES` names. Building it
 /// takes minutes, so tests that need it are marked `#[ignore]`, and `.ci/campaign upgrades` runs them.
@@ -158,7 +175,7 @@ exec sleep 600";
 }
 
 /// Writes the bench's directory and port into a machine's restored configuration.
-fn complete_configuration(bench: &Bench, machine: &str) {
+pub fn complete_configuration(bench: &Bench, machine: &str) {
     let config = bench.path(machine).join("mqraft.toml");
     let text = fs::read_to_string(&config).expect("a configuration");
     let text = text.replace("@DIR@", &bench.dir.path().display().to_string());
