@@ -2,7 +2,7 @@
 
 use rustix::process::Signal;
 use serde_json::Value;
-use testkit::recorded::{RELEASES, released_program};
+use testkit::recorded::{RELEASES, released_program, selected};
 use testkit::writer::{Writer, assert_holds};
 use testkit::{Bench, Broker, PATIENCE, Process, eventually, logs_of, wait_for};
 
@@ -188,7 +188,7 @@ fn of_two_sites_that_meet_one_runs_its_program() {
 #[ignore = "needs the released programs: .ci/campaign upgrades"]
 fn a_released_node_works_on_beside_them() {
     let cases = |release| [(release, "--voters old", ["old"]), (release, "", ["new"])];
-    for (release, flags, expected) in RELEASES.into_iter().flat_map(cases) {
+    for (release, flags, expected) in selected(&RELEASES).into_iter().flat_map(cases) {
         let released = released_program(release);
         let bench = Bench::start();
         let dir = bench.path("old").display().to_string();

@@ -25,7 +25,7 @@ use bytes::Bytes;
 use raft_over_mqtt::{Client, KeyRange, KeyRing, Mqtt};
 use rustix::process::Signal;
 use serde_json::Value;
-use testkit::recorded::{Gateways, RELEASES, RELEASES_WITH_INIT, released_program};
+use testkit::recorded::{Gateways, RELEASES, RELEASES_WITH_INIT, released_program, selected};
 use testkit::writer::{Writer, key, value};
 use testkit::{Answer, Bench, PATIENCE, Process, eventually, runtime, todays_program, wait_for};
 
@@ -268,7 +268,7 @@ impl Site {
 #[test]
 #[ignore = "needs the released programs: .ci/campaign upgrades"]
 fn released_nodes_are_replaced_under_load_and_come_back() {
-    for release in RELEASES {
+    for release in selected(&RELEASES) {
         println!("release {release}");
         replace_under_load(released_program(release));
     }
@@ -295,7 +295,7 @@ fn replace_under_load(released: PathBuf) {
 #[test]
 #[ignore = "needs the released programs: .ci/campaign upgrades"]
 fn a_program_moves_between_released_gateways_and_todays() {
-    for release in RELEASES_WITH_INIT {
+    for release in selected(RELEASES_WITH_INIT) {
         let (gateways, released) = (Gateways::restore(release), released_program(release));
         let mut machines = Gateways::MACHINES.map(|machine| gateways.start(&released, machine));
         let mut starts = 1;

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use rustix::process::Signal;
 use testkit::recorded::{
-    RELEASES_WITH_DIRECT, RELEASES_WITH_SERVICES, RecordedPair, released_program,
+    RELEASES_WITH_DIRECT, RELEASES_WITH_SERVICES, RecordedPair, released_program, selected,
 };
 use testkit::{Process, todays_program};
 
@@ -12,11 +12,11 @@ use testkit::{Process, todays_program};
 #[test]
 #[ignore = "needs the released programs: .ci/campaign upgrades"]
 fn a_service_and_its_files_move_between_a_release_and_todays_build() {
-    let plain = RELEASES_WITH_SERVICES
-        .iter()
+    let plain = selected(RELEASES_WITH_SERVICES)
+        .into_iter()
         .map(|release| (release, RecordedPair::restore(release)));
-    let direct = RELEASES_WITH_DIRECT
-        .iter()
+    let direct = selected(RELEASES_WITH_DIRECT)
+        .into_iter()
         .map(|release| (release, RecordedPair::restore_direct(release)));
     for (release, pair) in plain.chain(direct) {
         let released = released_program(release);
