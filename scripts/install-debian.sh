@@ -2,6 +2,7 @@
 # usage: scripts/install-debian.sh PROGRAM:PACKAGE…
 #
 # Installs Debian's package of each program that is missing (needs root then), and starts no service.
+# Exits with 77 if it cannot, which .ci/campaign and .ci/release report as "could not run".
 set -euo pipefail
 
 missing=()
@@ -12,7 +13,7 @@ done
 
 if [ "$EUID" != 0 ]; then
   echo "Installing needs root. Leave out --install, or first: sudo apt-get install ${missing[*]}" >&2
-  exit 2
+  exit 77
 fi
 
 # apt refuses to run twice at once.
@@ -26,5 +27,5 @@ if [ ! -e "$policy" ]; then
   printf '#!/bin/sh\nexit 101\n' >"$policy"
   chmod +x "$policy"
 fi
-apt-get update -qq
-DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${missing[@]}" >/dev/null
+apt-get update -qq || exit 77
+DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${missing[@]}" >/dev/null || exit 77

@@ -5,6 +5,7 @@
 #   check  type-checks the library and both native packages for Windows and macOS, and the program for macOS
 #   wine   runs the tests of the store and the library under Wine, and Windows nodes beside Linux ones
 # It builds the standard library from rust-src, so it needs no other targets. `check` needs Zig for ring's C files.
+# If either is missing, it comes from conda-forge, which needs micromamba.
 set -euo pipefail
 case "$*" in
 check | wine) ;;
@@ -17,12 +18,26 @@ cd "$(dirname "$0")/.."
 windows=x86_64-pc-windows-gnu macos=aarch64-apple-darwin
 out=$(realpath -m "${CARGO_TARGET_DIR:-target}/platforms")
 mkdir -p "$out"
-[ -d "$(rustc --print sysroot)/lib/rustlib/src" ] || rustup component add rust-src
+
+# install_conda PREFIX PACKAGE…
+install_conda() {
+  micromamba create --quiet --yes --prefix "$1" --override-channels --channel conda-forge "${@:2}" && return
+  echo "Cannot install ${*:2} from conda-forge. Put micromamba in PATH, or install them in another way." >&2
+  exit 77
+}
+
+# A prefix of PATH for the cross builds. Cargo looks for rust-src beside the compiler, so conda-forge has to supply both.
+toolchain=''
+if [ ! -d "$(rustc --print sysroot)/lib/rustlib/src" ]; then
+  version=$(rustc --version | cut -d ' ' -f 2)
+  [ -d "$out/rust-$version/lib/rustlib/src" ] || install_conda "$out/rust-$version" "rust=$version" "rust-src=$version"
+  toolchain=$out/rust-$version/bin:
+fi
 scripts/install-debian.sh x86_64-w64-mingw32-gcc:gcc-mingw-w64-x86-64-win32
 
 # cross TARGET COMMAND ARGUMENT…
 cross() {
-  RUSTC_BOOTSTRAP=1 cargo "$2" --locked -Zbuild-std --target "$1" --target-dir "$out" "${@:3}"
+  PATH=$toolchain$PATH RUSTC_BOOTSTRAP=1 cargo "$2" --locked -Zbuild-std --target "$1" --target-dir "$out" "${@:3}"
 }
 
 run_check() {
@@ -35,7 +50,8 @@ run_check() {
   echo "$errors"
   [[ $errors == *"needs Linux or macOS"* && $errors != *"error["* ]]
 
-  zig version
+  PATH=$PATH:$out/zig/bin
+  command -v zig >/dev/null || install_conda "$out/zig" zig=0.15
   # Zig does not know the flags that the crate `cc` passes to Apple's compiler.
   printf '#!/bin/sh\nexec zig cc -target aarch64-macos "$@"\n' >"$out/macos-cc"
   chmod +x "$out/macos-cc"
