@@ -6,12 +6,14 @@ Needs root, systemd-container, needrestart and Mosquitto.
 """
 
 import argparse
+import itertools
 import os
 import random
 import re
 import subprocess
 import sys
 import tempfile
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 import containers
@@ -182,17 +184,23 @@ def main():
     parser.add_argument("program")
     parser.add_argument("--seed", type=int, default=0, help="the first seed")
     parser.add_argument("--count", type=int, default=50)
+    parser.add_argument("--seconds", type=int, default=0, help="start further sequences for this long")
     parser.add_argument("--lanes", type=int, default=6, help="how many sequences run at once")
     parser.add_argument("--group", help=argparse.SUPPRESS)
     options = parser.parse_args()
     if options.group:
         Site(options.seed, options.program, options.group).run()
         return
+    numbers, deadline = itertools.count(), time.monotonic() + options.seconds
+
+    def run_lane(_):
+        mine = itertools.takewhile(lambda number: number < options.count or time.monotonic() < deadline, numbers)
+        return [run_apart(options.program, options.seed + number) for number in mine]
+
     with ThreadPoolExecutor(options.lanes) as pool:
-        seeds = range(options.seed, options.seed + options.count)
-        passed = sum(pool.map(lambda seed: run_apart(options.program, seed), seeds))
-    print(f"{passed} of {options.count} sequences passed")
-    sys.exit(passed < options.count)
+        results = [passed for lane in pool.map(run_lane, range(options.lanes)) for passed in lane]
+    print(f"{sum(results)} of {len(results)} sequences passed")
+    sys.exit(not all(results))
 
 
 if __name__ == "__main__":

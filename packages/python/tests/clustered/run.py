@@ -10,6 +10,7 @@ import shutil
 import subprocess
 import sys
 import tempfile
+import time
 from pathlib import Path
 from signal import SIGKILL, SIGTERM
 
@@ -104,18 +105,22 @@ class Faults:
         self.app.wait_for_work(unless=lambda: not are_two_with_majority and not self.app.pairs_in_contact())
         self.heal(lone)
 
-    def run(self, count):
+    def run(self, count, seconds):
+        """Runs `count` faults, and further ones until `seconds` have passed."""
         deck = [self.kill_worker, self.kill_some, self.roll_out] * 2 + [self.partition] * 3 + [self.restart_brokers]
         faults = [self.split]
-        while len(faults) < count:
-            faults += self.dice.sample(deck, len(deck))
-        for number, fault in enumerate(faults[:count], 1):
+        number, deadline = 0, time.monotonic() + seconds
+        while number < count or time.monotonic() < deadline:
+            while len(faults) < max(count, number + 1):
+                faults += self.dice.sample(deck, len(deck))
+            fault = faults[number]
+            number += 1
             logging.info("fault %d: %s", number, fault.__name__)
             fault()
             self.app.wait_for_recovery()
         self.app.check_handlers()
         handled = len(self.app.acknowledged() & self.app.handled())
-        print(f"{count} faults passed, with {len(self.app.replicas)} replicas and {handled} acknowledged messages")
+        print(f"{number} faults passed, with {len(self.app.replicas)} replicas and {handled} acknowledged messages")
         print(f"the longest time without work while two reached each other was {self.app.longest_idle:.1f} s")
 
 
@@ -141,6 +146,7 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--seed", type=int, default=0)
     parser.add_argument("--faults", type=int, default=50)
+    parser.add_argument("--seconds", type=int, default=0, help="start further faults for this long")
     parser.add_argument("--control", action="store_true", help="leave out `replicas`, and expect two workers")
     parser.add_argument("--folder", type=Path, help=argparse.SUPPRESS)
     options = parser.parse_args()
@@ -150,7 +156,7 @@ def main():
     elif options.control:
         run_control(options.seed, options.folder)
     else:
-        Faults(options.seed, {"replicas": 3}, options.folder).run(options.faults)
+        Faults(options.seed, {"replicas": 3}, options.folder).run(options.faults, options.seconds)
 
 
 if __name__ == "__main__":
