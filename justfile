@@ -17,17 +17,21 @@ lint:
     fuzz/run.sh check
     RUSTDOCFLAGS="-D warnings" cargo doc --workspace --all-features --no-deps --locked
 
-# The Rust tests, with a count of those that passed, failed and were skipped.
-test:
-    scripts/test.sh
+# The quick Rust tests; `just test --all` adds the slower ones.
+test *args:
+    scripts/test.sh {{args}}
 
 # What a change has to pass before it lands.
 ci:
     .ci/run
 
-# The long checks, or the named parts of them.
-campaign *parts:
-    .ci/campaign {{parts}}
+# The long checks of behaviour, or the named parts of them.
+campaign *args:
+    .ci/campaign {{args}}
+
+# The checks of packaging, platforms and third-party programs, or the named parts of them.
+release-checks *args:
+    .ci/release {{args}}
 
 # The program and all packages for x86-64, aarch64 and ARMv7, in target/release-folder.
 release *targets="":
@@ -39,7 +43,7 @@ fix:
     cargo clippy --workspace --all-targets --all-features --fix --allow-dirty --allow-staged
     cargo fmt --all
 
-# Licences, duplicates and sources of dependencies, and advisories where the network allows.
+# Licences, duplicates, sources and advisories of dependencies.
 deny:
     scripts/deny.sh
 

@@ -128,7 +128,7 @@ replay() {
 traces() {
   local count=${TRACES:-200} batch=${TRACE_BATCH:-20} voters
   mkdir -p "$scratch/runs"
-  TRACE_DIR="$scratch/runs" TRACES="$count" cargo test --quiet --locked -p mqraft-raft --test trace >"$scratch/record" 2>&1 ||
+  TRACE_DIR="$scratch/runs" TRACES="$count" cargo test --quiet --locked --workspace --test trace >"$scratch/record" 2>&1 ||
     { cat "$scratch/record"; return 1; }
   for voters in 3 5; do
     grep -l "\"node\":\"n$voters\"" "$scratch"/runs/*.jsonl |

@@ -145,7 +145,7 @@ test('a PFX certificate is refused by name, unless PEM files override it', () =>
   assert.equal(optionsOf(RED, {}, { ...config, certificate: 'a.pem', key: 'a.key' }).certificate, 'a.pem');
 });
 
-// Node-RED has PFX settings since version 5, on which `.ci/campaign newest` runs these tests.
+// Node-RED has PFX settings since version 5, on which `.ci/release newest` runs these tests.
 if (Number.parseInt(require('node-red/package.json').version, 10) >= 5) {
   test('the PFX settings of a real Node-RED are recognised', async () => {
     const dir = certificates('red');

@@ -64,7 +64,7 @@ test(`the leader is killed ${KILLS} times: another leads, and never two at once`
     `${KILLS} kills: without a leader for ${gaps[gaps.length >> 1]} ms at the median, ${gaps.at(-1)} ms at most`,
   );
   // A lease of a second has to end; the rest is an election, which takes longer where the machine is busy.
-  // So only the campaign, which has the machine to itself, limits the median.
+  // So only `.ci/release npm`, which has the machine to itself, limits the median.
   if (process.env.MQRAFT_KILLS) assert.ok(gaps[gaps.length >> 1] < 1_200, `${gaps.join(', ')} ms`);
 });
 
