@@ -67,11 +67,11 @@ list_real_time_tests() {
 }
 
 # `cargo test` does not build the packages' native libraries. Only tests that are not quick load them.
-case "$choice $* " in
-  quick*) cargo build --locked --workspace --examples --tests ;;
-  *" --profile "* | *" --release "*) ;;
-  *) cargo build --locked --workspace --lib --examples --tests ;;
-esac
+if [ "$choice" = quick ]; then
+  cargo build --locked --workspace --examples --tests
+else
+  cargo build --locked --workspace --lib --examples --tests
+fi
 [ -z "$installer" ] || wait "$installer"
 
 # shellcheck disable=SC2046  # The names of tests contain no spaces.
