@@ -24,6 +24,8 @@ pub(crate) struct Claim {
 pub(super) struct Claims {
     held: BTreeMap<LeadershipToken, Tenure>,
     won: BTreeMap<Term, Won>,
+    /// Terms that their winner left in the step in which it won them.
+    left_at_once: BTreeMap<Term, Won>,
 }
 
 /// What a node says when it calls itself the only leader, now or later: all by its own clock.
@@ -45,7 +47,7 @@ pub(crate) struct Promise {
 /// What a new leader begins with.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Won {
-    key: NodeKey,
+    pub(super) key: NodeKey,
     /// By its own clock.
     pub(super) at: Time,
     /// How long any older lease may last, as its clock measures it.
@@ -63,6 +65,11 @@ impl Won {
             wait: waits.max().unwrap_or_default(),
             epoch: log.epoch(),
         }
+    }
+
+    /// Whether the newest epoch in the winner's log was released to it for `term`.
+    fn was_released(&self, term: Term, conduct: &Conduct) -> bool {
+        conduct.released(self.key, term).contains(&self.epoch)
     }
 }
 
@@ -97,6 +104,14 @@ impl Claims {
         self.won.insert(term, won);
     }
 
+    pub(super) fn won_and_left(&mut self, term: Term, won: Won) {
+        self.left_at_once.insert(term, won);
+    }
+
+    pub(super) fn knows_winner(&self, term: Term) -> bool {
+        self.won.contains_key(&term) || self.left_at_once.contains_key(&term)
+    }
+
     /// A node says from when on it may be the only leader.
     pub(super) fn may_be(&self, at: At, promise: &Promise, conduct: &Conduct) {
         let term = promise.epoch.term;
@@ -117,11 +132,13 @@ impl Claims {
         let before = won.epoch.term;
         let has_waited_before = || match self.won.get(&before) {
             Some(earlier) => earlier.key == won.key && self.has_waited(before, won.at, conduct),
-            // A successor may win a term and leave it within one step, which no judge sees.
-            None => !conduct.released(won.key, before).is_empty(),
+            // No time passed in that term, so only a release can have ended the wait.
+            None => self.left_at_once.get(&before).is_some_and(|earlier| {
+                earlier.key == won.key && earlier.was_released(before, conduct)
+            }),
         };
         now >= won.at + won.wait
-            || conduct.released(won.key, term).contains(&won.epoch)
+            || won.was_released(term, conduct)
             || (before < term && has_waited_before())
     }
 

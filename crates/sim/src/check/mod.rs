@@ -188,6 +188,8 @@ pub(crate) enum Fact {
         configuration: Configuration,
         won: Won,
     },
+    /// A node was elected, and left that term within the same step.
+    WonAndLeft { term: Term, won: Won },
     /// A leader puts another configuration into its log.
     Proposes(Proposal),
     /// A node sends what only the leader of a term sends. Since it last did it was heard in these
@@ -393,6 +395,7 @@ impl Judge {
                 self.votes.elect(at, key, term, &configuration);
                 self.claims.won(term, won);
             }
+            Fact::WonAndLeft { term, won } => self.claims.won_and_left(term, won),
             Fact::Proposes(proposal) => members::proposes(at, &proposal),
             Fact::SpeaksAsLeader {
                 key,

@@ -44,6 +44,17 @@ fn elected(raft: &Raft, log: &Mirror, through: Index, now: Time) -> Fact {
     }
 }
 
+/// The terms of the no-ops that these effects write to the log.
+fn stored_no_ops(effects: &[Effect]) -> impl Iterator<Item = Term> {
+    let entries = effects.iter().flat_map(|effect| match effect {
+        Effect::Persist(persist) => persist.entries.as_slice(),
+        _ => &[],
+    });
+    entries
+        .filter(|entry| matches!(entry.payload, Payload::Noop))
+        .map(|entry| entry.term)
+}
+
 impl World {
     /// The judge of a world that has one cluster.
     pub(crate) fn judge(&self) -> &Judge {
@@ -142,6 +153,13 @@ impl World {
             let through = judge.logs.committed_before(raft.term());
             let fact = elected(raft, &seen.log, through, local);
             judge.learn(at, fact);
+        }
+        // The winner of a term is the first to store its no-op, even if it leads no longer after this step.
+        for term in stored_no_ops(effects) {
+            if !judge.claims.knows_winner(term) {
+                let won = Won::by(raft.me(), &seen.log, raft.known_committed(), local);
+                judge.learn(at, Fact::WonAndLeft { term, won });
+            }
         }
         seen.pace.sees(raft.leader(), local);
         if led && leads {

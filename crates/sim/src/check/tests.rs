@@ -610,6 +610,43 @@ fn a_release_of_an_older_epoch_is_relied_upon() {
     run.is_objected_to_by(Checker::LeaseWait);
 }
 
+/// A run in which a successor leaves its term in the step in which it wins it, and claims at once in the next.
+/// Returns the place of that step too.
+fn run_with_a_term_left_at_once() -> (Record, usize) {
+    let plan = include_str!("../../plans/a_successor_raises_its_term_as_it_wins.txt");
+    let mut runs = World::lived(plan).judges.into_iter().map(|it| it.record);
+    let found = runs.find_map(|run| {
+        let at = run.places(|f| matches!(f, Fact::WonAndLeft { .. })).pop()?;
+        Some((run, at))
+    });
+    let (run, at) = found.expect("a term that is left at once");
+    assert_eq!(run.judged(), None);
+    (run, at)
+}
+
+#[test]
+fn raising_the_term_does_not_make_the_release_of_an_older_epoch_count() {
+    let (mut run, at) = run_with_a_term_left_at_once();
+    for line in &mut run.0[..at] {
+        if let Fact::Hands { request, .. } = &mut line.fact
+            && let Some(epoch) = &mut request.released
+        {
+            epoch.term.0 -= 1;
+        }
+    }
+    run.is_objected_to_by(Checker::LeaseWait);
+}
+
+#[test]
+fn a_release_does_not_count_after_another_node_has_won_the_term() {
+    let (mut run, at) = run_with_a_term_left_at_once();
+    let Fact::WonAndLeft { won, .. } = &mut run.0[at].fact else {
+        unreachable!()
+    };
+    won.key = other_key();
+    run.is_objected_to_by(Checker::LeaseWait);
+}
+
 fn a_released_epoch_is_claimed_again() {
     let mut run = Record::of_a_run();
     let (hand, _) = released(&run);
