@@ -38,7 +38,8 @@ pub(crate) struct Plant {
     committed: BTreeMap<usize, (u64, Index)>,
 }
 
-/// What a disk comes to with its entries up to the commit index that it has stored, or with all.
+/// Returns the users' keys on a disk, after all entries or only those up to its stored commit index. The cluster's own
+/// keys, such as those of an election, are left out.
 pub(super) fn keys_on(disk: &Disk, only_committed: bool) -> Vec<Bytes> {
     let mut durable = disk.durable.clone();
     let committed = durable.hard_state.committed;
@@ -49,6 +50,10 @@ pub(super) fn keys_on(disk: &Disk, only_committed: bool) -> Vec<Bytes> {
     state.map_or(Vec::new(), |state| {
         state.store.iter().map(|(key, _)| key.clone()).collect()
     })
+}
+
+fn has_user_keys(disk: &Disk) -> bool {
+    !keys_on(disk, false).is_empty()
 }
 
 impl World {
@@ -240,19 +245,13 @@ impl World {
         self.check_followers_agree();
     }
 
-    /// Without a leader, keys are at stake or were, or no machine is empty that may found a cluster.
+    /// A plant may stay without a leader only if users' keys are or were at stake, or if no empty machine could found a
+    /// cluster.
     fn check_plant_needs_operator(&mut self) {
-        let has_keys = self
-            .hosts
-            .iter()
-            .any(|h| !keys_on(&h.disk, false).is_empty());
         // No node can know that a user's write on a wiped disk was never acknowledged.
-        let mut wiped = self.judges.iter().flat_map(|judge| &judge.graveyard);
-        let had_keys = wiped.any(|disk| {
-            Survivor::read(disk.formation.as_deref(), &disk.durable)
-                .is_ok_and(|state| state.has_user_keys())
-        });
-        let has_keys = has_keys || had_keys || !self.sites.users.written.is_empty();
+        let wiped = self.judges.iter().flat_map(|judge| &judge.graveyard);
+        let mut disks = self.hosts.iter().map(|h| &h.disk).chain(wiped);
+        let has_keys = disks.any(has_user_keys) || !self.sites.users.written.is_empty();
         let is_empty =
             |host: &usize| self.hosts[*host].disk.formation.is_none() && !self.is_witness(*host);
         let empty = self.voters().iter().filter(|host| is_empty(host)).count();
@@ -314,5 +313,54 @@ impl World {
                 other.name()
             );
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::history::tests::objects;
+
+    /// Runs a plant that rightly ends without a leader, and then removes the only disk with a user's key.
+    fn leaderless_plant_without_user_keys() -> World {
+        let plan = include_str!("../../plans/a_key_is_only_on_a_wiped_disk.txt");
+        let mut world = World::lived(plan);
+        assert!(world.tally.contains_key("a plant needs an operator"));
+        for judge in &mut world.judges {
+            judge.graveyard.retain(|disk| !has_user_keys(disk));
+        }
+        world
+    }
+
+    /// Returns a disk of another plant, in which a program runs and no user writes.
+    fn disk_with_election_keys() -> Disk {
+        let plan = "auto true\nbridged_at 0.000001\nhas_programs true\nclients 0";
+        let mut world = World::new(plan.parse().expect("a plan"), false);
+        world.run_until(20 * SECOND);
+        let disk = world.hosts.swap_remove(0).disk;
+        let state = Survivor::read(disk.formation.as_deref(), &disk.durable).expect("readable");
+        assert!(
+            state
+                .store
+                .keys()
+                .any(|key| key.starts_with(b"_/election/"))
+        );
+        disk
+    }
+
+    #[test]
+    fn election_keys_on_a_wiped_disk_do_not_excuse_a_plant_without_a_leader() {
+        let mut world = leaderless_plant_without_user_keys();
+        world.judges[1].graveyard.push(disk_with_election_keys());
+        objects(Checker::Convergence, || world.check_plant_needs_operator());
+    }
+
+    #[test]
+    fn election_keys_on_a_remaining_disk_do_not_excuse_a_plant_without_a_leader() {
+        let mut world = leaderless_plant_without_user_keys();
+        let mut hosts = world.hosts.iter_mut();
+        let member = hosts.find(|host| host.disk.formation.is_some());
+        member.expect("a member remains").disk = disk_with_election_keys();
+        objects(Checker::Convergence, || world.check_plant_needs_operator());
     }
 }
