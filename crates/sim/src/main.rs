@@ -457,14 +457,10 @@ mod tests {
         panic!("never seen: {unseen:?}");
     }
 
-    /// A leader stops, its time for handing over ends, and its vote is still being passed on.
     #[test]
     fn a_node_that_stops_waits_without_spinning() {
-        let scale = Scale {
-            seconds: 420,
-            scenario: Scenario::Auto,
-        };
-        shrink::attempt(&Plan::draw(8, scale), false).expect("it holds");
+        let plan = include_str!("../plans/a_deadline_passes_while_a_vote_is_passed_on.txt");
+        shrink::attempt(&plan.parse().expect("a plan"), false).expect("it holds");
     }
 
     #[test]

@@ -292,5 +292,5 @@ fn a_failed_machine_does_not_win_again_ahead_of_a_sound_one() {
 /// With a failback time of zero, a rebooted machine's entry reaches the holder before its record does.
 #[test]
 fn the_service_does_not_move_for_an_entry_whose_record_is_late() {
-    assert_eq!(run(8_485..8_486, false), [0; 0]);
+    Plant::new(8_485, false).try_conditions();
 }
