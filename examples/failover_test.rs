@@ -1,37 +1,46 @@
-//! A unit test of failover, which needs no broker. Copy it into your `tests` folder, and enable the feature `testing` of
-//! `raft-over-mqtt` in your `[dev-dependencies]`.
+//! Unit tests of failover, which need no broker and run on virtual time. Copy this file into your `tests` folder. In
+//! your `[dev-dependencies]`, enable the feature `testing` of `raft-over-mqtt` and the feature `test-util` of `tokio`.
 //!
 //! `cargo test -p raft-over-mqtt --example failover_test`
 
-use std::time::Duration;
+use raft_over_mqtt::{RaftNode, Result};
 
-use raft_over_mqtt::RaftNode;
-use tokio::sync::mpsc::UnboundedSender;
-
-/// The code under test: while its node leads, it keeps reporting that node's name.
-pub fn spawn_poller(node: &RaftNode, reports: UnboundedSender<String>) {
+/// The code under test: the leader forwards each reading, and adds its own name.
+pub async fn forward(node: RaftNode) -> Result<()> {
     let name = node.name().to_owned();
-    tokio::spawn(node.try_lead(async move |_| {
-        while reports.send(name.clone()).is_ok() {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-        raft_over_mqtt::Result::Ok(())
-    }));
+    node.consume("forwarder", ["readings"], async move |message, out| {
+        let line = format!("{} by {name}", message.text());
+        out.publish("forwarded", line).await
+    })
+    .await
 }
 
-#[tokio::test]
-async fn the_work_moves_when_the_leader_is_cut_off() {
-    let cluster = raft_over_mqtt::testing::TestCluster::start(["a", "b", "c"]).await;
-    let (reports, mut polls) = tokio::sync::mpsc::unbounded_channel();
-    for node in cluster.nodes() {
-        spawn_poller(&node, reports.clone());
-    }
-    let first = polls.recv().await.unwrap();
+#[tokio::test(start_paused = true)]
+async fn no_reading_is_lost_when_the_leader_is_killed() -> Result<()> {
+    use raft_over_mqtt::{Mqtt, testing::TestCluster};
 
-    cluster.cut_off(&first);
-    let moved = async { while polls.recv().await.unwrap() == first {} };
-    tokio::time::timeout(Duration::from_secs(30), moved)
-        .await
-        .unwrap();
-    assert!(!cluster.node(&first).is_leader());
+    let mut cluster = TestCluster::start_with(["a", "b", "c"], |url, name| {
+        let metric = if name == "a" { 1.0 } else { 2.0 };
+        Ok(RaftNode::elect(url, name)?.metric(metric))
+    })
+    .await;
+    for node in cluster.nodes() {
+        cluster.spawn(node.name(), forward(node.clone()));
+    }
+    cluster.wait_for_consumer("forwarder").await;
+    let sensor = Mqtt::new(cluster.url())?.messaging();
+    let mut forwarded = sensor.subscribe("forwarded").await?;
+
+    sensor.publish("readings", "21.5").await?;
+    assert_eq!(forwarded.next().await.unwrap().text(), "21.5 by a");
+
+    cluster.kill("a");
+    sensor.publish("readings", "22.0").await?;
+    let successor = cluster.leader().await;
+    // A crash can repeat the last messages, so the first reading may come again.
+    let expected = format!("22.0 by {}", successor.name());
+    let arrives = async { while forwarded.next().await.unwrap().text() != expected {} };
+    let timeout = std::time::Duration::from_secs(10);
+    tokio::time::timeout(timeout, arrives).await.unwrap();
+    Ok(())
 }

@@ -78,7 +78,7 @@ impl AddressCache {
             entry.addresses.clone()
         };
         let cache = self.clone();
-        let task = tokio::spawn(async move {
+        let task = crate::rt::spawn(async move {
             let found = lookup.await;
             let mut entries = cache.entries();
             let entry = entries.entry(name).or_default();

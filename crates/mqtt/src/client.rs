@@ -26,6 +26,7 @@ use crate::persistent::PendingAck;
 use crate::queue::{Queue, Refused};
 use crate::reason::DisconnectReason;
 use crate::repeats::IsCurrent;
+use crate::rt;
 use crate::secrets::{Keeper, Secrets};
 use crate::session::{Attempt, Ended, OpenError, Session};
 
@@ -109,7 +110,7 @@ fn start(options: Options, setup: Setup) -> Result<(Publisher, Events), OptionsE
         last_epoch: SessionEpoch(0),
         subscribes_at_qos_0: false,
     };
-    runtime.spawn(runner.run());
+    rt::spawn_on(&runtime, runner.run());
     let publisher = Publisher {
         link: Arc::clone(&link),
         in_background: false,
@@ -849,7 +850,7 @@ impl Backoff {
     fn pause(&mut self, is_longest: bool) -> Duration {
         let base = if is_longest { self.max } else { self.current };
         self.current = (self.current * 2).min(self.max);
-        base.mul_f64(0.5 + fastrand::f64() / 2.0)
+        base.mul_f64(0.5 + rt::rng().f64() / 2.0)
     }
 
     /// A session that outlasted the next pause, and a second, was worth connecting for. A broker that accepts and

@@ -110,7 +110,7 @@ async fn ask(stream: &mut dyn ByteStream, named: bool) -> Option<u8> {
 /// CONNECT (MQTT 5, §3.1): a clean start, a minute of keep alive, an authentication method, and an id and
 /// perhaps a user name that no other client has.
 fn question(named: bool) -> Vec<u8> {
-    let name = format!("probe-{:016x}", fastrand::u64(..));
+    let name = format!("probe-{:016x}", crate::rt::rng().u64(..));
     let (flags, texts) = match named {
         false => (0x02, vec![METHOD, &name]),
         true => (0x82, vec![METHOD, &name, &name]),

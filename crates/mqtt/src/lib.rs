@@ -85,6 +85,7 @@ mod reason;
 mod redact;
 mod repeats;
 mod route;
+pub mod rt;
 mod secrets;
 mod session;
 mod stream;

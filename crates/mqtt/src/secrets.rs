@@ -5,7 +5,6 @@
 
 use std::sync::Arc;
 
-use tokio::task::spawn_blocking;
 use tokio_rustls::rustls::ClientConfig;
 
 use crate::input;
@@ -83,7 +82,9 @@ impl Keeper {
     pub(crate) async fn refresh(&mut self, options: &Options) -> Option<String> {
         let options = options.clone();
         // The authorities of a system are a few hundred files.
-        let read = spawn_blocking(move || Secrets::read(&options)).await.ok()?;
+        let read = crate::rt::spawn_blocking(move || Secrets::read(&options))
+            .await
+            .ok()?;
         let fault = match read {
             Ok(secrets) if !secrets.lacks_password(&self.secrets) => {
                 self.secrets = secrets;

@@ -68,6 +68,13 @@ async fn dial_address(
     let Options {
         broker, max_packet, ..
     } = options;
+    #[cfg(feature = "simulation")]
+    if let Some(simulation) = crate::rt::Simulation::current() {
+        let stream = simulation.connect(address.port()).await;
+        let stream = stream.map_err(|source| unreachable(broker, source))?;
+        connected_at.get_or_init(Instant::now);
+        return Ok((address, Box::new(stream)));
+    }
     let mut tcp = Eager::connect(options, address).await?;
     if let Some(proxy) = proxy {
         proxy::open_tunnel(&mut tcp, proxy, broker).await?;
@@ -83,6 +90,13 @@ async fn dial_address(
         }
     };
     Ok((address, stream))
+}
+
+fn unreachable(broker: &BrokerUrl, source: io::Error) -> DisconnectReason {
+    DisconnectReason::Unreachable {
+        address: broker.authority(),
+        source: Arc::new(source),
+    }
 }
 
 async fn encrypt(
@@ -190,10 +204,7 @@ impl Eager {
         address: SocketAddr,
     ) -> Result<Self, DisconnectReason> {
         let (broker, quick_ack) = (&options.broker, options.quick_ack);
-        let unreachable = |source| DisconnectReason::Unreachable {
-            address: broker.authority(),
-            source: Arc::new(source),
-        };
+        let unreachable = |source| unreachable(broker, source);
         let tcp = connect_tcp(options, address).await.map_err(unreachable)?;
         tcp.set_nodelay(true).map_err(unreachable)?;
         let stream = Self { tcp, quick_ack };

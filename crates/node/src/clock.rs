@@ -2,7 +2,7 @@
 //! never slewed by NTP.
 
 use std::pin::Pin;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use raft::Time;
 #[cfg(all(unix, not(target_vendor = "apple")))]
@@ -10,8 +10,37 @@ use rustix::time::{ClockId, clock_gettime};
 use tokio::time::{Instant, Sleep};
 
 /// Reads the clock on which leases are measured: microseconds since boot, including time in suspend.
-#[cfg(any(target_os = "linux", target_os = "android"))]
+///
+/// On Windows, readings of different processes cannot be compared.
 pub fn now() -> Time {
+    /// A simulated machine has been up for a day.
+    const UPTIME: Time = Time(86_400_000_000);
+    simulated().map_or_else(system_now, |elapsed| UPTIME + elapsed)
+}
+
+/// Reads the wall clock, which can jump.
+pub(crate) fn wall() -> SystemTime {
+    /// Every simulation starts on 2027-01-01, so that runs repeat.
+    const START: Duration = Duration::from_secs(1_798_761_600);
+    let at = |elapsed| SystemTime::UNIX_EPOCH + START + elapsed;
+    simulated().map_or_else(SystemTime::now, at)
+}
+
+/// Returns the wall clock's time since 1970, or `None` if it shows an earlier date.
+pub(crate) fn since_epoch() -> Option<Duration> {
+    wall().duration_since(SystemTime::UNIX_EPOCH).ok()
+}
+
+/// Returns the virtual time that has passed, if this thread runs a simulation.
+fn simulated() -> Option<Duration> {
+    #[cfg(feature = "testing")]
+    return mqtt::rt::Simulation::current().map(|it| it.elapsed());
+    #[cfg(not(feature = "testing"))]
+    None
+}
+
+#[cfg(any(target_os = "linux", target_os = "android"))]
+fn system_now() -> Time {
     static CLOCK: replica::SteadyClock = replica::SteadyClock::new();
     CLOCK.read(replica::SystemClocks {
         raw: nanos(ClockId::MonotonicRaw),
@@ -21,33 +50,27 @@ pub fn now() -> Time {
     })
 }
 
-/// Reads the clock on which leases are measured: microseconds since boot, including time asleep.
-///
 /// `CLOCK_MONOTONIC_RAW` is `mach_continuous_time` here (Apple's Libc, `gen/clock_gettime.c`). `Instant` stops during
 /// sleep, and `CLOCK_MONOTONIC` is the wall time minus the boot time, so NTP slews it.
 #[cfg(target_vendor = "apple")]
-pub fn now() -> Time {
+fn system_now() -> Time {
     let clock = nix::time::ClockId::from_raw(nix::libc::CLOCK_MONOTONIC_RAW);
     let since_boot = clock.now().expect("macOS has this clock since 10.12");
     Time(0) + Duration::from(since_boot)
 }
 
-/// Reads the clock on which leases are measured.
-///
-/// On this system it may be slewed, and may stop during suspend. `docs/cli.md` states the resulting limits.
+/// On this system the clock may be slewed, and may stop during suspend. `docs/cli.md` states the resulting limits.
 #[cfg(all(
     unix,
     not(any(target_os = "linux", target_os = "android", target_vendor = "apple"))
 ))]
-pub fn now() -> Time {
+fn system_now() -> Time {
     Time(nanos(ClockId::Monotonic).max(0).unsigned_abs() / 1_000)
 }
 
-/// Reads the clock on which leases are measured. Readings of different processes cannot be compared.
-///
 /// `Instant` reads `QueryPerformanceCounter`, which counts time in standby and hibernation, and is never slewed.
 #[cfg(windows)]
-pub fn now() -> Time {
+fn system_now() -> Time {
     /// Keeps zero in the past, as on a clock that starts at boot.
     const FIRST_READING: Time = Time(86_400_000_000);
     static STARTED: std::sync::LazyLock<std::time::Instant> =

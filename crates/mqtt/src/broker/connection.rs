@@ -7,9 +7,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use rumqttc_v5::mqttbytes::QoS;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
-use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::Notify;
 use tokio::time::timeout;
 
@@ -21,10 +19,11 @@ use crate::codec::Protocol;
 /// How long a client may take to send its CONNECT.
 const CONNECT_DEADLINE: Duration = Duration::from_secs(10);
 
+type Reader = Box<dyn AsyncRead + Send + Unpin>;
+type Writer = Box<dyn AsyncWrite + Send + Unpin>;
+
 /// Reads from a client until it has gone, says nonsense or has to go.
-pub(super) async fn serve(hub: Arc<Hub>, stream: TcpStream) {
-    let _ = stream.set_nodelay(true);
-    let (from, to) = stream.into_split();
+pub(super) async fn serve(hub: Arc<Hub>, from: Reader, to: Writer) {
     let mut incoming = Incoming {
         from,
         bytes: BytesMut::new(),
@@ -48,7 +47,7 @@ pub(super) async fn serve(hub: Arc<Hub>, stream: TcpStream) {
 }
 
 struct Incoming {
-    from: OwnedReadHalf,
+    from: Reader,
     bytes: BytesMut,
 }
 
@@ -158,7 +157,7 @@ impl Session {
         Ok(())
     }
 
-    async fn send(&self, mut to: OwnedWriteHalf, news: &Notify) -> io::Result<()> {
+    async fn send(&self, mut to: Writer, news: &Notify) -> io::Result<()> {
         while let Some(Outgoing { bytes, is_last }) = self.hub.outgoing(self.number) {
             to.write_all(&bytes).await?;
             if is_last {

@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Instant;
 
 use bytes::BytesMut;
 use rumqttc_v5::mqttbytes::{QoS, matches, valid_filter};
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
 use super::outbox::{Backlog, Outbox};
 use super::packets::{Connect, Control, Message, Retained, Stored, Wish};
@@ -116,6 +116,12 @@ impl Hub {
     /// The client says goodbye: there is no will any more.
     pub(super) fn drop_will(&self, number: ClientNumber) {
         if let Some(client) = self.state().clients.get_mut(&number) {
+            client.will = None;
+        }
+    }
+
+    pub(super) fn drop_wills(&self) {
+        for client in self.state().clients.values_mut() {
             client.will = None;
         }
     }

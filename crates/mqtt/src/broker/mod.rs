@@ -20,6 +20,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::io::DuplexStream;
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 use tokio::task::{JoinHandle, JoinSet};
@@ -102,6 +103,23 @@ impl EmbeddedBroker {
     }
 }
 
+/// A broker without a listener, which serves streams in memory. Clones share their sessions and retained messages.
+#[derive(Clone, Default)]
+pub struct BrokerCore(Arc<Hub>);
+
+impl BrokerCore {
+    /// Serves one client until its connection ends.
+    pub async fn serve(&self, stream: DuplexStream) {
+        let (from, to) = tokio::io::split(stream);
+        connection::serve(self.0.clone(), Box::new(from), Box::new(to)).await;
+    }
+
+    /// Forgets the wills of all connected clients, as a broker does that crashes.
+    pub fn drop_wills(&self) {
+        self.0.drop_wills();
+    }
+}
+
 /// Serves clients until `stopped`.
 async fn accept(listener: TcpListener, mut stopped: oneshot::Receiver<()>) {
     let hub = Arc::new(Hub::default());
@@ -110,7 +128,11 @@ async fn accept(listener: TcpListener, mut stopped: oneshot::Receiver<()>) {
         tokio::select! {
             _ = &mut stopped => break,
             accepted = listener.accept() => match accepted {
-                Ok((stream, _)) => drop(connections.spawn(connection::serve(hub.clone(), stream))),
+                Ok((stream, _)) => {
+                    let _ = stream.set_nodelay(true);
+                    let (from, to) = stream.into_split();
+                    connections.spawn(connection::serve(hub.clone(), Box::new(from), Box::new(to)));
+                }
                 // No descriptor may be left for a while.
                 Err(_) => tokio::time::sleep(ACCEPT_AGAIN).await,
             },

@@ -1,10 +1,9 @@
 //! What a client says to a broker, and is told by it, in both versions of MQTT.
 
-use std::time::Instant;
-
 use bytes::{Bytes, BytesMut};
 use rumqttc_v4::mqttbytes::{Error as Error311, v4 as v311};
 use rumqttc_v5::mqttbytes::{Error as Error5, QoS, v5};
+use tokio::time::Instant;
 
 use crate::codec::{Protocol, complete_disconnect, encode_publish, encode_v5, encode_v311};
 

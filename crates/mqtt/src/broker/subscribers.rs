@@ -1,13 +1,13 @@
 //! Which clients hear of which topic.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
 use rumqttc_v5::mqttbytes::{QoS, has_wildcards, matches};
 
 use super::packets::Wish;
 
 /// Identifies one connection to the broker.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct ClientNumber(pub(super) u64);
 
 type Wishes = HashMap<ClientNumber, Wish>;
@@ -44,14 +44,14 @@ impl Subscribers {
         }
     }
 
-    /// Each client that hears of the topic once, with the best of its wishes.
-    pub(super) fn of_topic(&self, topic: &str, from: ClientNumber) -> HashMap<ClientNumber, Wish> {
+    /// Each client that hears of the topic once, with the best of its wishes. The order is fixed, so that simulations repeat.
+    pub(super) fn of_topic(&self, topic: &str, from: ClientNumber) -> BTreeMap<ClientNumber, Wish> {
         let named = self.topics.get(topic).into_iter();
         let matching = self
             .filters
             .iter()
             .filter(|(filter, _)| matches(topic, filter));
-        let mut hear: HashMap<ClientNumber, Wish> = HashMap::new();
+        let mut hear: BTreeMap<ClientNumber, Wish> = BTreeMap::new();
         for (client, wish) in named.chain(matching.map(|(_, wishes)| wishes)).flatten() {
             if wish.no_local && *client == from {
                 continue;

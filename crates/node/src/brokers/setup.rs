@@ -86,9 +86,14 @@ pub(crate) fn node_subscriptions(plan: &SessionPlan) -> Vec<(String, Qos)> {
     ]
 }
 
-/// Bytes that cannot be guessed.
+/// Bytes that cannot be guessed, except in a simulation, where they follow from its seed.
 pub(crate) fn random<const N: usize>() -> Result<[u8; N]> {
     let mut bytes = [0; N];
+    #[cfg(feature = "testing")]
+    if let Some(simulation) = mqtt::rt::Simulation::current() {
+        simulation.rng().fill(&mut bytes);
+        return Ok(bytes);
+    }
     getrandom::fill(&mut bytes).map_err(Error::Random)?;
     Ok(bytes)
 }

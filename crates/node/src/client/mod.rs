@@ -23,6 +23,7 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use bytes::Bytes;
+use mqtt::rt;
 use replica::{Change, KeyRing, Members, Reading, Survey};
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
@@ -164,13 +165,13 @@ impl Client {
                 #[cfg(unix)]
                 Some(socket) => {
                     let relay = relay::Relay::connect(socket, target, observed.clone()).await?;
-                    tokio::spawn(relay.run(asked, ordered));
+                    rt::spawn(relay.run(asked, ordered));
                     timeout.fitted_to(observed.commit_time.get() / 2)
                 }
                 None => {
                     let engine = Engine::connect(target, observed.clone()).await?;
                     let timeout = engine.timeout;
-                    tokio::spawn(Task::new(engine).run(asked, ordered));
+                    rt::spawn(Task::new(engine).run(asked, ordered));
                     timeout
                 }
             };

@@ -112,8 +112,7 @@ pub(super) async fn keep(data_dir: PathBuf, mut book: watch::Receiver<Book>, log
             data_dir.join(FILE),
             book.borrow_and_update().to_json().to_string(),
         );
-        let written =
-            tokio::task::spawn_blocking(move || replace_file(path, text.as_bytes())).await;
+        let written = mqtt::rt::spawn_blocking(move || replace_file(path, text.as_bytes())).await;
         if let Ok(Err(error)) = written
             && !std::mem::replace(&mut has_failed, true)
         {

@@ -52,6 +52,10 @@ impl Keys for SharedKeys {
 /// The names under which a node and a client on one machine meet, one for each broker. Clusters on different brokers may
 /// share their name and key, and a client must not reach another cluster than it has named.
 pub(crate) fn local_names(mqtt: &Mqtt, root: &str) -> Vec<String> {
+    // These are real sockets, and parallel simulations have the same URLs.
+    if mqtt::rt::is_simulated() {
+        return Vec::new();
+    }
     let name = |url: String| {
         let digest = replica::sha256(format!("{root}\n{url}").as_bytes());
         format!("mqraft-direct-{}", replica::hex(&digest[..16]))

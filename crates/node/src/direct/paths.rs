@@ -81,8 +81,7 @@ impl Prepared {
             forbidden: owner.topics.flags(),
         };
         let (data_dir, writer) = (owner.data_dir.to_owned(), owner.former.unwrap_or(owner.key));
-        let reading =
-            tokio::task::spawn_blocking(move || (Book::read(&data_dir, writer), data_dir));
+        let reading = mqtt::rt::spawn_blocking(move || (Book::read(&data_dir, writer), data_dir));
         let (mut book, data_dir) = reading.await.map_err(|_| Error::Closed)?;
         book.owner = owner.key;
         book.nodes.retain(|_, _| !setting.is_local_only);
@@ -134,7 +133,7 @@ impl Prepared {
         }
         let mut paths = DirectPaths {
             has_broker: setting.mqtt.nodes().count() < setting.mqtt.brokers.len(),
-            writer: tokio::spawn(book::keep(data_dir, changes, log.clone())),
+            writer: mqtt::rt::spawn(book::keep(data_dir, changes, log.clone())),
             listening: (state, listening),
             hub,
             name,

@@ -5,6 +5,7 @@ use std::mem::discriminant;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mqtt::rt;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
@@ -192,7 +193,7 @@ impl RaftNode {
         W: Future<Output: Send> + Send + 'static,
     {
         let node = self.clone();
-        tokio::spawn(async move {
+        rt::spawn(async move {
             node.while_leader(move |leadership| work.clone()(leadership))
                 .await
         })

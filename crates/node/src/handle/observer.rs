@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use mqtt::{Event, Events, Publisher, Qos};
+use mqtt::{Event, Events, Publisher, Qos, rt};
 use replica::{KeyRing, ObserverInput, Session, Tags};
 use tokio::task::JoinHandle;
 
@@ -80,7 +80,7 @@ impl Observer {
             let subscriptions = subscriptions(&filters, Qos::AtMostOnce);
             setup::session(&plan, client_id.as_ref(), session, subscriptions)
         })?;
-        let task = tokio::spawn(run(observer, publisher.repeating_while(|| true), events));
+        let task = rt::spawn(run(observer, publisher.repeating_while(|| true), events));
         Ok(Observer { task })
     }
 }

@@ -1,7 +1,7 @@
 //! Tracks the work that runs in [`RaftNode::try_lead`](crate::RaftNode::try_lead), for the driver to act on.
 
 use std::path::PathBuf;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use raft::Time;
 use replica::{Availability, WorkHistory, WorkSummary};
@@ -20,7 +20,7 @@ pub(crate) struct WorkMonitor {
 }
 
 pub(crate) fn wall_clock() -> Duration {
-    SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default()
+    crate::clock::since_epoch().unwrap_or_default()
 }
 
 impl WorkMonitor {

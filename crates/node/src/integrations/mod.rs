@@ -232,7 +232,7 @@ fn home_view(replica: &Replica, links: &Links, services: Vec<ServiceStatus>) -> 
     let voters_online = status.voters.iter().filter(there).count();
     let mut facts = ClusterFacts::of_node(replica);
     facts.services = (!replica.is_witness()).then_some(services);
-    let wall = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
+    let wall = clock::since_epoch();
     HomeView {
         verdict: facts.verdict(wall.unwrap_or_default().as_millis() as u64),
         votes: status.voters.contains(&status.node),
@@ -252,7 +252,7 @@ fn home_view(replica: &Replica, links: &Links, services: Vec<ServiceStatus>) -> 
 /// The wall clock at that time, to the second. A value already shown for about that time is kept.
 fn wall_clock(at: Time, shown: Option<&LegacyStatus>) -> SystemTime {
     let ago = clock::now().since(at);
-    let then = SystemTime::now()
+    let then = clock::wall()
         .checked_sub(ago)
         .unwrap_or(SystemTime::UNIX_EPOCH);
     let since = then

@@ -4,7 +4,7 @@
 //! voter tries its right once, as soon as there is a service: otherwise each new leader would lose its session in turn.
 
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use bytes::Bytes;
 use integrations::{Knowledge, ServiceMessage, ServiceTopics};
@@ -136,9 +136,7 @@ impl ServicePublisher {
             (false, true) => Knowledge::Certain,
             (false, false) => Knowledge::Lost,
         };
-        let wall = SystemTime::now()
-            .duration_since(SystemTime::UNIX_EPOCH)
-            .unwrap_or_default();
+        let wall = crate::clock::since_epoch().unwrap_or_default();
         let messages = self
             .topics
             .step(knowledge, replica.campaign_timeout(), now, wall);

@@ -60,7 +60,7 @@ impl History {
             }
             lines.push_back(LogLine {
                 number,
-                at: SystemTime::now(),
+                at: crate::clock::wall(),
                 ..line
             });
             number

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use mqtt::ordered::{Call, CallError, Caller, Client};
+use mqtt::rt;
 use mqtt::{DisconnectReason, Event};
 use tokio::sync::{mpsc, watch};
 
@@ -51,7 +52,7 @@ impl Connection {
             outage: Outage::default(),
         };
         let (routes, refusals) = (Arc::clone(&router.routes), router.refusals.subscribe());
-        tokio::spawn(router.run(queued, closing));
+        rt::spawn(router.run(queued, closing));
         Arc::new(Connection {
             calls,
             routes,

@@ -13,7 +13,7 @@ use std::future::poll_fn;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mqtt::{DisconnectReason, Event, Events, Incoming, Persistence, Qos, SessionSetup};
+use mqtt::{DisconnectReason, Event, Events, Incoming, Persistence, Qos, SessionSetup, rt};
 use replica::Step;
 use tokio::runtime::Handle;
 use tokio::time::{sleep, timeout};
@@ -142,7 +142,7 @@ impl<'a> Inbox<'a> {
         // In a task, so that it completes even if this future is dropped.
         if let Some(connection) = self.connection.take() {
             self.hang_ups = 0;
-            let _ = tokio::spawn(connection.close()).await;
+            let _ = rt::spawn(connection.close()).await;
         }
     }
 
@@ -304,7 +304,7 @@ impl<'a> Inbox<'a> {
                 own_topic,
                 ..
             } = self.consumer;
-            tokio::spawn(BrokerTraits::test(Arc::clone(endpoint), own_topic.clone()));
+            rt::spawn(BrokerTraits::test(Arc::clone(endpoint), own_topic.clone()));
             Ok(Connection {
                 events,
                 window,
@@ -510,7 +510,7 @@ impl Drop for Inbox<'_> {
     fn drop(&mut self) {
         if let Some((connection, runtime)) = self.connection.take().zip(Handle::try_current().ok())
         {
-            runtime.spawn(connection.close());
+            rt::spawn_on(&runtime, connection.close());
         }
     }
 }

@@ -4,7 +4,9 @@
 
 use std::pin::pin;
 use std::task::{Context, Poll};
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use tokio::time::Instant;
 
 const SLICE: Duration = Duration::from_millis(2);
 

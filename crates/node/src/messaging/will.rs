@@ -1,7 +1,7 @@
 //! The Last Will of a [`Messaging`](super::Messaging) client.
 
 use bytes::Bytes;
-use mqtt::{Event, Events, Publisher, SessionSetup, Will};
+use mqtt::{Event, Events, Publisher, SessionSetup, Will, rt};
 use tokio::sync::watch;
 
 use super::connection::Closing;
@@ -87,7 +87,7 @@ impl LastWill {
             connected = self.first_connect(&publisher, &mut events) => connected?,
         }
         let (keeper, is_kept) = watch::channel(());
-        tokio::spawn(self.keep(publisher, events, is_kept, closing));
+        rt::spawn(self.keep(publisher, events, is_kept, closing));
         Ok(keeper)
     }
 

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use mqtt::rt;
 use raft::Time;
 use replica::local::RenewalSlot;
 use replica::{Action, KeyRange, LeaseId};
@@ -69,7 +70,7 @@ impl Session {
         let granted = kv.grant(ttl).await?;
         let (lease, ttl) = (granted.lease(), Duration::from_millis(granted.grant.ttl_ms));
         let until = Arc::new(watch::Sender::new(Some(granted.until())));
-        let keeper = tokio::spawn(keep_alive(
+        let keeper = rt::spawn(keep_alive(
             kv.clone(),
             lease,
             ttl,
@@ -153,7 +154,7 @@ impl Session {
     /// until then.
     pub(crate) fn remove_soon(&self, key: Bytes, late: Option<Duration>) {
         let (kv, until) = (self.inner.kv.clone(), self.watch_until());
-        self.inner.runtime.spawn(async move {
+        rt::spawn_on(&self.inner.runtime, async move {
             remove(&kv, &key, &until).await;
             if let Some(late) = late {
                 tokio::time::sleep(late).await;
@@ -181,7 +182,7 @@ impl Drop for Inner {
         self.stop();
         // What is held goes soon rather than when its time is over, if the runtime still runs.
         let (kv, lease) = (self.kv.clone(), self.lease);
-        self.runtime.spawn(async move {
+        rt::spawn_on(&self.runtime, async move {
             let _ = kv.revoke(lease).await;
         });
     }

@@ -60,7 +60,7 @@ pub(super) struct Node<'a> {
     pub(super) integrations: &'a mut Integrations,
     pub(super) cluster_log: &'a mut ClusterLog,
     pub(super) publisher: &'a mut StatusPublisher,
-    pub(super) writer: &'a Writer,
+    pub(super) writer: &'a mut Writer,
     pub(super) has_direct_path: bool,
 }
 

@@ -2,10 +2,11 @@
 //! fails.
 
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use replica::Problem;
 use store::WriteError;
+use tokio::time::Instant;
 
 use crate::files::set_aside;
 use crate::sys::free_space;

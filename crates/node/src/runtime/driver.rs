@@ -12,9 +12,9 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::SystemTime;
 
 use futures_util::FutureExt;
+use mqtt::rt::spawn_blocking;
 use raft::Time;
 use replica::{
     Availability, Backlog, Bequest, Effect, Environment, Event, FrameError, Input, KeyRing,
@@ -22,7 +22,7 @@ use replica::{
     Trouble,
 };
 use tokio::sync::{mpsc, oneshot};
-use tokio::task::{JoinHandle, spawn_blocking};
+use tokio::task::JoinHandle;
 
 use crate::clock;
 use crate::direct::paths::DirectPaths;
@@ -306,7 +306,7 @@ impl Driver {
         let (messages, bytes) = self.sessions.links.backlog();
         Environment {
             now,
-            wall_clock: SystemTime::UNIX_EPOCH.elapsed().ok(),
+            wall_clock: clock::since_epoch(),
             backlog: Backlog { messages, bytes },
         }
     }
@@ -514,7 +514,7 @@ impl Driver {
             integrations: &mut self.integrations,
             cluster_log: &mut self.cluster_log,
             publisher: &mut self.state.publisher,
-            writer: &self.writer,
+            writer: &mut self.writer,
         };
         if let Some(received) = self.sessions.on_event(link, event, &mut node)? {
             self.take_input(received);

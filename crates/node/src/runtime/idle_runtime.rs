@@ -15,7 +15,9 @@ const PROBE_AFTER: Duration = Duration::from_secs(1);
 const WARN_AFTER: Duration = Duration::from_secs(4);
 
 pub(super) fn watch(log: &Log) {
-    if Handle::current().runtime_flavor() != RuntimeFlavor::CurrentThread {
+    if Handle::current().runtime_flavor() != RuntimeFlavor::CurrentThread
+        || mqtt::rt::is_simulated()
+    {
         return;
     }
     let (probe, probed) = mpsc::channel::<()>();

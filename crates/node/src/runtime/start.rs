@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
 use integrations::{Copies, HomeAssistant, Legacy};
+use mqtt::rt;
 use raft::NodeKey;
 use replica::{
     Bequest, Config, KeyRing, Metric, Name, Plan, Replica, Session, SessionPlan, Storage, Tags,
@@ -316,7 +317,7 @@ impl NodeBuilder {
             }
         });
         let may_vote = checked.plan != Plan::Voters(Vec::new());
-        let mut volatile = (may_vote && storage != Storage::Ephemeral)
+        let mut volatile = (may_vote && storage != Storage::Ephemeral && !rt::is_simulated())
             .then(|| volatile_dir::warning(&checked.data_dir))
             .flatten()
             .as_deref()
@@ -393,7 +394,7 @@ impl NodeBuilder {
             return None;
         }
         let (own, root) = (checked.data_dir.clone(), checked.topics.root().to_owned());
-        tokio::task::spawn_blocking(move || default_dir::keys_beside(&own, &root))
+        rt::spawn_blocking(move || default_dir::keys_beside(&own, &root))
             .await
             .ok()?
     }
@@ -407,7 +408,7 @@ impl NodeBuilder {
             let dir = self.data_dir.insert(begun.checked.data_dir.clone());
             log.info(&format!("the data directory is {}", dir.display()));
             let folder = dir.parent().map(PathBuf::from);
-            tokio::task::spawn_blocking(move || folder.as_deref().map(remove_abandoned));
+            rt::spawn_blocking(move || folder.as_deref().map(remove_abandoned));
         }
         if let Some(chosen) = begun.checked.timing.chosen() {
             log.info(&chosen);
@@ -443,7 +444,7 @@ impl NodeBuilder {
             heartbeat_interval: begun.checked.timing.raft.heartbeat_interval,
         };
         let node = RaftNode::new(commands, shared, configured, stopped, self.request_timeout);
-        tokio::spawn(async move {
+        rt::spawn(async move {
             let shared = Arc::clone(&handles.shared);
             let inspections = self.inspect_broker(&begun, &messaging, &shared);
             let result = self.live(begun, handles).await;
@@ -794,7 +795,7 @@ fn connect(
 }
 
 async fn keep_state(data_dir: PathBuf, root: String) -> Result<PathBuf> {
-    let keeping = tokio::task::spawn_blocking(move || set_aside::keep_state(&data_dir, &root));
+    let keeping = rt::spawn_blocking(move || set_aside::keep_state(&data_dir, &root));
     keeping.await.map_err(|_| Error::Closed)?
 }
 
@@ -822,7 +823,7 @@ async fn prepare_direct(
 
 /// Makes the data directory of the node with this key a new node's to use.
 async fn give_up(data_dir: PathBuf, key: NodeKey) -> Result<()> {
-    let giving_up = tokio::task::spawn_blocking(move || {
+    let giving_up = rt::spawn_blocking(move || {
         let disk = RealDisk::open(&data_dir).map_err(|source| unreadable(&data_dir, source))?;
         store::give_up(disk, key)
     });
@@ -838,7 +839,7 @@ async fn open_store(
 ) -> Result<(Store<RealDisk>, store::Recovered, bool)> {
     let options = StoreOptions::new(names.id.as_str(), names.cluster.as_str());
     let key = NodeKey(u128::from_be_bytes(random()?));
-    let opening = tokio::task::spawn_blocking(move || {
+    let opening = rt::spawn_blocking(move || {
         if is_default {
             default_dir::create_parents(&data_dir);
         }

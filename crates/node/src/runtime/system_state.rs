@@ -20,6 +20,10 @@ pub(crate) fn boot() -> Option<u64> {
 }
 
 fn of_boot(detail: &str) -> Option<u64> {
+    #[cfg(feature = "testing")]
+    if let Some(process) = mqtt::rt::Process::current() {
+        return Some(process.boot_id());
+    }
     // Each process has its own clock there, even if Wine shows it the files of Linux.
     if cfg!(windows) {
         return None;
@@ -31,7 +35,7 @@ fn of_boot(detail: &str) -> Option<u64> {
 
 /// Asks systemd, or else a System V init. Blocks for at most `ANSWER_TIME`; no answer counts as no.
 pub fn is_stopping() -> bool {
-    if cfg!(windows) {
+    if cfg!(windows) || mqtt::rt::is_simulated() {
         return false;
     }
     let (sender, answer) = mpsc::channel();

@@ -1,15 +1,15 @@
 //! The thread that owns the disk: waits for writes, makes all that wait durable with one sync.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
-use std::time::Instant;
 
 use bytes::Bytes;
 use raft::{Persist, PersistSeq};
 use store::{RealDisk, Store, WriteError};
 use tokio::sync::mpsc::UnboundedSender;
+use tokio::time::Instant;
 
 use crate::files::archive::replace_file;
 use crate::metrics::Histogram;
@@ -41,9 +41,15 @@ pub(crate) enum Written {
 
 /// The owner's end of the thread.
 pub(crate) struct Writer {
-    jobs: Option<mpsc::Sender<Job>>,
-    thread: Option<JoinHandle<()>>,
+    backend: Backend,
     pub(crate) load: Arc<DiskLoad>,
+}
+
+enum Backend {
+    Thread(mpsc::Sender<Job>, JoinHandle<()>),
+    /// A simulation does each job at once, because its clock would not wait for a thread.
+    Inline(Box<Disk>),
+    Stopped,
 }
 
 /// How busy the disk is.
@@ -65,37 +71,47 @@ impl Writer {
         dir: &Path,
         reports: UnboundedSender<Written>,
     ) -> std::io::Result<Writer> {
-        let (jobs, queue) = mpsc::channel();
         let load = Arc::<DiskLoad>::default();
-        let counted = Arc::clone(&load);
-        let (watch, dir) = (DiskWatch::new(dir), dir.to_owned());
-        let thread = std::thread::Builder::new()
-            .name("mqraft-disk".to_owned())
-            .spawn(move || run(store, &dir, watch, &queue, &reports, &counted))?;
-        Ok(Writer {
-            jobs: Some(jobs),
-            thread: Some(thread),
-            load,
-        })
+        let mut disk = Disk {
+            store,
+            dir: dir.to_owned(),
+            watch: DiskWatch::new(dir),
+            reports,
+            load: Arc::clone(&load),
+        };
+        let backend = if mqtt::rt::is_simulated() {
+            while disk.tidy() {}
+            Backend::Inline(Box::new(disk))
+        } else {
+            let (jobs, queue) = mpsc::channel();
+            let thread = std::thread::Builder::new().name("mqraft-disk".to_owned());
+            Backend::Thread(jobs, thread.spawn(move || disk.run(&queue))?)
+        };
+        Ok(Writer { backend, load })
     }
 
-    pub(crate) fn persist(&self, writes: Vec<Persist>) {
+    pub(crate) fn persist(&mut self, writes: Vec<Persist>) {
         self.send(Job::Persist(writes));
     }
 
-    pub(crate) fn save_formation(&self, record: Bytes) {
+    pub(crate) fn save_formation(&mut self, record: Bytes) {
         self.send(Job::Formation(record));
     }
 
-    pub(crate) fn replace(&self, file: SideFile, bytes: Bytes) {
+    pub(crate) fn replace(&mut self, file: SideFile, bytes: Bytes) {
         self.send(Job::Side(file, bytes));
     }
 
-    fn send(&self, job: Job) {
-        if let Some(jobs) = &self.jobs {
-            self.load.waiting.fetch_add(1, Ordering::Relaxed);
+    fn send(&mut self, job: Job) {
+        self.load.waiting.fetch_add(1, Ordering::Relaxed);
+        match &mut self.backend {
             // Sending fails only if the writer thread has exited, and it has already reported its error.
-            let _ = jobs.send(job);
+            Backend::Thread(jobs, _) => drop(jobs.send(job)),
+            Backend::Inline(disk) => match disk.write(&mut std::iter::once(job)) {
+                true => while disk.tidy() {},
+                false => self.backend = Backend::Stopped,
+            },
+            Backend::Stopped => {}
         }
     }
 }
@@ -104,101 +120,121 @@ impl Drop for Writer {
     /// Waits until everything asked for is written and the directory is free again. A snapshot that is
     /// being saved is left: the log holds what it contains.
     fn drop(&mut self) {
-        self.jobs = None;
-        if let Some(thread) = self.thread.take() {
+        if let Backend::Thread(jobs, thread) =
+            std::mem::replace(&mut self.backend, Backend::Stopped)
+        {
+            drop(jobs);
             let _ = thread.join();
         }
     }
 }
 
-fn run(
-    mut store: Store<RealDisk>,
-    dir: &Path,
-    mut watch: DiskWatch,
-    queue: &mpsc::Receiver<Job>,
-    reports: &UnboundedSender<Written>,
-    load: &DiskLoad,
-) {
-    while let Some(first) = next_job(&mut store, &mut watch, queue, reports) {
+/// The data directory, as the thread sees it.
+struct Disk {
+    store: Store<RealDisk>,
+    dir: PathBuf,
+    watch: DiskWatch,
+    reports: UnboundedSender<Written>,
+    load: Arc<DiskLoad>,
+}
+
+impl Disk {
+    fn run(mut self, queue: &mpsc::Receiver<Job>) {
+        while let Some(first) = self.next_job(queue) {
+            if !self.write(&mut std::iter::once(first).chain(queue.try_iter())) {
+                return;
+            }
+        }
+    }
+
+    /// Does the jobs, with one sync for all writes to the log. Returns false if the node must stop, or has stopped.
+    fn write(&mut self, jobs: &mut dyn Iterator<Item = Job>) -> bool {
         let mut writes = Vec::new();
         let mut done = 0;
-        for job in std::iter::once(first).chain(queue.try_iter()) {
+        for job in jobs {
             done += 1;
             let report = match job {
                 Job::Persist(more) => {
                     writes.extend(more);
                     continue;
                 }
-                Job::Formation(record) => store.set_formation(record).map(|()| Written::Formation),
+                Job::Formation(record) => self
+                    .store
+                    .set_formation(record)
+                    .map(|()| Written::Formation),
                 Job::Side(file, bytes) => Ok(Written::Side(
                     file,
-                    replace_file(dir.join(file.name()), &bytes),
+                    replace_file(self.dir.join(file.name()), &bytes),
                 )),
             };
-            if !send(reports, report) {
-                return;
+            if !self.report(report) {
+                return false;
             }
         }
         if !writes.is_empty() {
             let started = Instant::now();
-            let written = store.write_only(&writes).map(Written::Persisted);
-            load.syncs.observe(started.elapsed());
-            if !send(reports, written) {
-                return;
+            let written = self.store.write_only(&writes).map(Written::Persisted);
+            self.load.syncs.observe(started.elapsed());
+            if !self.report(written) {
+                return false;
             }
-            store.keep_up();
+            self.store.keep_up();
         }
-        load.waiting.fetch_sub(done, Ordering::Relaxed);
+        self.load.waiting.fetch_sub(done, Ordering::Relaxed);
+        true
     }
-}
 
-/// The next job; until there is one, the store is kept tidy and saves its snapshot, one small step at a
-/// time: no job waits for more than one.
-fn next_job(
-    store: &mut Store<RealDisk>,
-    watch: &mut DiskWatch,
-    queue: &mpsc::Receiver<Job>,
-    reports: &UnboundedSender<Written>,
-) -> Option<Job> {
-    let tell = |watch: &mut DiskWatch| {
-        if let Some(trouble) = watch.news() {
-            // A node that has ended needs no news.
-            let _ = reports.send(Written::Trouble(trouble));
-        }
-        if let Some(file) = watch.set_aside_news() {
-            let _ = reports.send(Written::SetAside(file));
-        }
-    };
-    loop {
-        tell(watch);
-        match queue.try_recv() {
-            Ok(job) => return Some(job),
-            Err(mpsc::TryRecvError::Disconnected) => return None,
-            Err(mpsc::TryRecvError::Empty) => {}
-        }
-        match store.tidy() {
-            Ok(true) => continue,
-            Ok(false) => watch.tidied(),
-            Err(error) => watch.failed(&error),
-        }
-        tell(watch);
+    /// Waits for the next job. Meanwhile it tidies the store in small steps, so that no job waits for more than one.
+    fn next_job(&mut self, queue: &mpsc::Receiver<Job>) -> Option<Job> {
         loop {
-            match queue.recv_timeout(watch.wait()) {
+            self.report_state();
+            match queue.try_recv() {
                 Ok(job) => return Some(job),
-                Err(mpsc::RecvTimeoutError::Disconnected) => return None,
-                Err(mpsc::RecvTimeoutError::Timeout) => tell(watch),
+                Err(mpsc::TryRecvError::Disconnected) => return None,
+                Err(mpsc::TryRecvError::Empty) => {}
             }
-            if watch.may_retry() {
-                break;
+            if self.tidy() {
+                continue;
+            }
+            loop {
+                match queue.recv_timeout(self.watch.wait()) {
+                    Ok(job) => return Some(job),
+                    Err(mpsc::RecvTimeoutError::Disconnected) => return None,
+                    Err(mpsc::RecvTimeoutError::Timeout) => self.report_state(),
+                }
+                if self.watch.may_retry() {
+                    break;
+                }
             }
         }
     }
-}
 
-fn send(reports: &UnboundedSender<Written>, report: Result<Written, WriteError>) -> bool {
-    let (report, goes_on) = match report {
-        Ok(report) => (report, true),
-        Err(error) => (Written::Failed(error), false),
-    };
-    reports.send(report).is_ok() && goes_on
+    /// Does one step of housekeeping, such as saving a part of a snapshot. Returns whether more remain.
+    fn tidy(&mut self) -> bool {
+        match self.store.tidy() {
+            Ok(true) => return true,
+            Ok(false) => self.watch.tidied(),
+            Err(error) => self.watch.failed(&error),
+        }
+        self.report_state();
+        false
+    }
+
+    /// Reports changes in the disk's state. A node that has ended needs no reports.
+    fn report_state(&mut self) {
+        if let Some(trouble) = self.watch.news() {
+            let _ = self.reports.send(Written::Trouble(trouble));
+        }
+        if let Some(file) = self.watch.set_aside_news() {
+            let _ = self.reports.send(Written::SetAside(file));
+        }
+    }
+
+    fn report(&self, report: Result<Written, WriteError>) -> bool {
+        let (report, goes_on) = match report {
+            Ok(report) => (report, true),
+            Err(error) => (Written::Failed(error), false),
+        };
+        self.reports.send(report).is_ok() && goes_on
+    }
 }

@@ -52,8 +52,6 @@ pub(crate) mod maintenance;
 mod reserver;
 pub(crate) mod resources;
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
 #[doc(inline)]
 pub use ::service::files::{FilesBehind, FilesSetAside};
 #[doc(inline)]
@@ -100,6 +98,6 @@ fn to_json(record: &impl serde::Serialize) -> Bytes {
 
 /// Milliseconds since 1970.
 fn wall_ms() -> u64 {
-    let wall = SystemTime::now().duration_since(UNIX_EPOCH);
+    let wall = crate::clock::since_epoch();
     u64::try_from(wall.unwrap_or_default().as_millis()).unwrap_or(u64::MAX)
 }

@@ -672,7 +672,7 @@ impl Kv {
         };
         let mut timeout = self.time_left();
         loop {
-            let (asked_in, asked_at) = (cluster(), std::time::Instant::now());
+            let (asked_in, asked_at) = (cluster(), tokio::time::Instant::now());
             let result = self.request_once(operation.clone(), timeout).await;
             timeout = timeout.saturating_sub(asked_at.elapsed());
             let had_no_effect = matches!(result, Err(Error::TimedOut(_) | Error::NotYet(..)));

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use replica::Value;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
-use tokio::task::{spawn_blocking, yield_now};
+use tokio::task::yield_now;
 use tokio::time::{sleep, timeout};
 
 use super::fault::{Fault, MAX_COMMAND_SIZE};
@@ -445,7 +445,7 @@ async fn offload<T: Send + 'static>(
     storage: &Storage,
     work: impl FnOnce() -> std::result::Result<T, Fault> + Send + 'static,
 ) -> Result<T> {
-    match spawn_blocking(work).await {
+    match mqtt::rt::spawn_blocking(work).await {
         Ok(result) => result.map_err(|fault| storage.error(fault)),
         Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
         Err(_) => Err(Error::Closed),

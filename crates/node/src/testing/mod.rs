@@ -1,7 +1,7 @@
 //! Run a cluster inside a unit test, and make it fail.
 //!
 //! A [`TestCluster`] brings its own MQTT broker and temporary directories, and removes them when it is dropped. Its
-//! nodes are real [`RaftNode`]s with short timeouts. Enable the feature `testing` in your `[dev-dependencies]`.
+//! nodes are real [`RaftNode`]s. Enable the feature `testing` in your `[dev-dependencies]`.
 //!
 //! ```
 //! use raft_over_mqtt::testing::TestCluster;
@@ -23,25 +23,47 @@
 //! # }
 //! ```
 //!
-//! # Time
+//! # Virtual time
 //!
-//! The cluster runs in real time, because its nodes use sockets, disks and the system's monotonic clock. Do not pause
-//! tokio's clock. On an overloaded machine a leader can lose its short lease without any fault, so wait for the state
-//! that you expect with [`TestCluster::wait_until`] instead of sleeping or counting leader changes.
+//! Under `#[tokio::test(start_paused = true)]`, which needs tokio's feature `test-util`, the cluster runs on virtual
+//! time. Minutes then pass in a fraction of a second, and a busy machine changes nothing. The nodes keep their default
+//! timeouts, and their random choices follow from the number in the environment variable `MQRAFT_SEED`, or from 1.
+//! tokio itself still varies the order of things that happen within one millisecond.
+//!
+//! Everything runs on the test's thread, over connections in memory. That has some limits:
+//!
+//! - Only this library's nodes and clients can reach the broker, and they can reach no other.
+//! - Use the nodes' handles on the test's thread only, because other threads see the real clock.
+//! - Code that blocks the thread takes no virtual time, and neither do writes to the disk.
+//! - TLS, direct connections between nodes, and fence commands need real time.
+//!
+//! # Real time
+//!
+//! If the clock is not paused, each node has a thread, and reaches the broker over TCP on loopback. Its timeouts are
+//! shortened. On an overloaded machine a leader can lose its short lease without any fault, so wait for the state that
+//! you expect with [`TestCluster::wait_until`] instead of sleeping or counting leader changes.
 
+mod executor;
+mod link;
 #[cfg(test)]
 mod lone_node;
 mod network;
 
 use std::fmt;
-use std::time::{Duration, Instant};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
 
+use mqtt::rt::{self, Simulation};
 use tempfile::TempDir;
+use tokio::task::JoinHandle;
+use tokio::time::Instant;
 
+use self::executor::{Executor, is_clock_paused};
+pub use self::link::Link;
 #[cfg(test)]
 pub(crate) use self::lone_node::lone_node;
-use self::network::{Link, Network};
-use crate::background::Background;
+use self::network::Network;
 use crate::brokers::connection::Mqtt;
 use crate::client::Client;
 use crate::error::Result;
@@ -54,6 +76,12 @@ const ELECTION_TIMEOUT: Duration = Duration::from_millis(150);
 /// How long a wait may take before it fails the test.
 const DEADLINE: Duration = Duration::from_secs(30);
 
+/// The same on virtual time, where timeouts are not shortened.
+const VIRTUAL_DEADLINE: Duration = Duration::from_secs(300);
+
+/// The environment variable with the seed of a simulation.
+const SEED: &str = "MQRAFT_SEED";
+
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Returns the builder of a node, given a broker URL and the node's name.
@@ -61,12 +89,12 @@ type Configure = dyn Fn(&str, &str) -> Result<NodeBuilder> + Send + Sync;
 
 /// A broker and several nodes in this process. See the [module's example](self).
 ///
-/// Each node runs on a thread of its own. Clusters are independent, so tests can run in parallel.
+/// Clusters are independent, so tests can run in parallel.
 ///
 /// # Panics
 ///
 /// The methods fail the test instead of returning errors. They panic if a node's name is unknown, if a node cannot
-/// start, or if a wait takes longer than 30 seconds.
+/// start, or if a wait takes longer than 30 seconds, or five minutes of virtual time.
 pub struct TestCluster {
     // Fields are dropped in this order: the nodes must stop before their directories are removed.
     machines: Vec<Machine>,
@@ -76,25 +104,35 @@ pub struct TestCluster {
     voters: Vec<String>,
     configure: Box<Configure>,
     dir: TempDir,
+    /// `None` in real time.
+    simulation: Option<Arc<Simulation>>,
+    /// How many machines have booted.
+    boots: u64,
 }
 
 /// What a node keeps across restarts, and the node itself unless it was killed.
 struct Machine {
     name: String,
     link: Link,
+    boot_id: u64,
     process: Option<Process>,
+    /// The simulated process that was killed last. Its tasks may still hold the data directory.
+    killed: Option<rt::Process>,
+    /// Whether the next start gets an empty data directory.
+    is_wiped: bool,
 }
 
-/// A node and the runtime of its tasks. Dropping it kills the node.
+/// A node and its tasks. Dropping it kills the node.
 struct Process {
     node: RaftNode,
-    runtime: Option<Background>,
+    tasks: Option<Executor>,
 }
 
 impl TestCluster {
     /// Starts one voter for each name, and waits until they have elected a leader.
     ///
-    /// The nodes have no metrics, so any of them may lead. Their election timeout is 150 ms, or more on a slow machine.
+    /// The nodes have no metrics, so any of them may lead. In real time, their election timeout is 150 ms, or more on a
+    /// slow machine.
     pub async fn start(names: impl IntoIterator<Item = impl Into<String>>) -> TestCluster {
         TestCluster::start_with(names, |url, name| {
             Ok(RaftNode::initialize(Mqtt::new(url)?, name))
@@ -106,7 +144,7 @@ impl TestCluster {
     ///
     /// `configure` receives a broker URL and a node's name, and is called each time that node starts. The cluster
     /// replaces the builder's data directory. If the builder leaves them open, it also makes all `names` voters, uses no
-    /// cluster key, and shortens the election timeout.
+    /// cluster key, and in real time shortens the election timeout.
     ///
     /// Nodes without a list of voters need a few seconds to form their cluster. Those of [`RaftNode::elect`] also keep
     /// their default timing, so a failover takes a second.
@@ -128,20 +166,9 @@ impl TestCluster {
         names: impl IntoIterator<Item = impl Into<String>>,
         configure: impl Fn(&str, &str) -> Result<NodeBuilder> + Send + Sync + 'static,
     ) -> TestCluster {
-        let names: Vec<String> = names.into_iter().map(Into::into).collect();
-        assert!(!names.is_empty(), "a test cluster needs at least one node");
-        let network = Network::start().await.expect("cannot start the broker");
-        let mut cluster = TestCluster {
-            machines: Vec::new(),
-            shared_link: network.add_link().expect("cannot open a loopback port"),
-            network,
-            voters: names.clone(),
-            configure: Box::new(configure),
-            dir: TempDir::with_prefix("raft-over-mqtt-").expect("cannot create a directory"),
-        };
-        names.iter().for_each(|name| cluster.add_machine(name));
+        let mut cluster = TestCluster::new(names, configure);
         // Creating a data directory takes several syncs, so all nodes do it at once.
-        let launches: Vec<_> = (0..names.len())
+        let launches: Vec<_> = (0..cluster.machines.len())
             .map(|index| cluster.launch(index))
             .collect();
         for (machine, launch) in cluster.machines.iter_mut().zip(launches) {
@@ -149,6 +176,31 @@ impl TestCluster {
         }
         let is_formed = || cluster.is_formed().then_some(());
         cluster.wait_for("the cluster to form", is_formed).await;
+        cluster
+    }
+
+    /// Like [`start_with`](Self::start_with), but starts only the broker. [`restart`](Self::restart) starts a node.
+    ///
+    /// This lets you set up the [links](Self::link) first, or watch the cluster form.
+    pub fn new(
+        names: impl IntoIterator<Item = impl Into<String>>,
+        configure: impl Fn(&str, &str) -> Result<NodeBuilder> + Send + Sync + 'static,
+    ) -> TestCluster {
+        let names: Vec<String> = names.into_iter().map(Into::into).collect();
+        assert!(!names.is_empty(), "a test cluster needs at least one node");
+        let simulation = is_clock_paused().then(|| Simulation::enter(seed()));
+        let network = Network::start(simulation.clone());
+        let mut cluster = TestCluster {
+            machines: Vec::new(),
+            shared_link: network.add_link().expect("cannot open a loopback port"),
+            network,
+            voters: names.clone(),
+            configure: Box::new(configure),
+            dir: TempDir::with_prefix("raft-over-mqtt-").expect("cannot create a directory"),
+            simulation,
+            boots: 0,
+        };
+        names.iter().for_each(|name| cluster.add_machine(name));
         cluster
     }
 
@@ -187,8 +239,9 @@ impl TestCluster {
         );
         while !matches!(self.leader().await.get_str(&key).await, Ok(Some(_))) {
             assert!(
-                started.elapsed() < DEADLINE,
-                "waited {DEADLINE:?} for the consumer {name:?}: {self:#?}"
+                started.elapsed() < self.deadline(),
+                "waited {:?} for the consumer {name:?}: {self:#?}",
+                self.deadline()
             );
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -197,7 +250,7 @@ impl TestCluster {
     /// Connects a new [`Client`] to the cluster.
     pub async fn client(&self) -> Client {
         let node = self.builder(self.url(), &self.voters[0]);
-        let mqtt = reconnecting_quickly(Mqtt::new(self.url()).expect("the test broker's URL"));
+        let mqtt = self.reconnecting_quickly(Mqtt::new(self.url()).expect("the test broker's URL"));
         let keys = node.ring.unwrap_or_else(replica::KeyRing::insecure);
         let client = Client::connect(mqtt, &node.prefix, &node.cluster, keys, REQUEST_TIMEOUT);
         let client = client.await;
@@ -215,6 +268,37 @@ impl TestCluster {
         self.restart(name).await
     }
 
+    /// Adds a machine whose node does not run yet. [`restart`](Self::restart) starts it.
+    pub fn add_machine(&mut self, name: &str) {
+        let is_new = self.machines.iter().all(|machine| machine.name != name);
+        assert!(is_new, "the cluster already has a node {name:?}");
+        let link = self.network.add_link();
+        self.boots += 1;
+        self.machines.push(Machine {
+            name: name.to_owned(),
+            link: link.expect("cannot open a loopback port"),
+            boot_id: self.boots,
+            process: None,
+            killed: None,
+            is_wiped: false,
+        });
+    }
+
+    /// Runs your program in a node's process, so that it ends at once when the node is [killed](Self::kill).
+    ///
+    /// Tasks that the program spawns with [`tokio::spawn`] outlive the kill on virtual time.
+    #[track_caller]
+    pub fn spawn<F>(&self, name: &str, program: F) -> JoinHandle<F::Output>
+    where
+        F: Future<Output: Send> + Send + 'static,
+    {
+        let process = self.machines[self.index(name)].process.as_ref();
+        match process.and_then(|it| it.tasks.as_ref()) {
+            Some(tasks) => tasks.spawn(program),
+            None => panic!("node {name:?} was killed: restart it first"),
+        }
+    }
+
     /// Stops a node as if its process had crashed: it neither hands over nor says goodbye. Its data is kept.
     ///
     /// The node's [`try_lead`](RaftNode::try_lead) drops its work and returns an error, as do requests through its handles. For
@@ -222,7 +306,28 @@ impl TestCluster {
     #[track_caller]
     pub fn kill(&mut self, name: &str) {
         let index = self.index(name);
-        self.machines[index].process = None;
+        let machine = &mut self.machines[index];
+        if let Some(process) = machine.process.take() {
+            machine.killed = process.tasks.as_ref().and_then(Executor::process);
+        }
+    }
+
+    /// Like [`kill`](Self::kill), but the node's connections go silent instead of closing. The broker therefore
+    /// publishes its Last Will only after the keep-alive has run out.
+    #[track_caller]
+    pub fn cut_power(&mut self, name: &str) {
+        self.link(name).go_silent();
+        self.kill(name);
+        let index = self.index(name);
+        self.boots += 1;
+        self.machines[index].boot_id = self.boots;
+    }
+
+    /// Gives a node an empty data directory at its next [restart](Self::restart), as a new disk or container has.
+    #[track_caller]
+    pub fn wipe_disk(&mut self, name: &str) {
+        let index = self.index(name);
+        self.machines[index].is_wiped = true;
     }
 
     /// Starts a node again with the data that it had stored. If it is still running, it is killed first.
@@ -231,8 +336,21 @@ impl TestCluster {
     pub async fn restart(&mut self, name: &str) -> RaftNode {
         self.kill(name);
         let index = self.index(name);
+        if let Some(killed) = &self.machines[index].killed {
+            killed.wait().await;
+        }
+        let dir = self.data_dir(index);
+        if std::mem::take(&mut self.machines[index].is_wiped) && dir.exists() {
+            std::fs::remove_dir_all(dir).expect("cannot remove the data directory");
+        }
         let process = self.launch(index).await;
         self.machines[index].process.insert(process).node.clone()
+    }
+
+    /// Returns the link between a node and the broker, to delay or disturb it.
+    #[track_caller]
+    pub fn link(&self, name: &str) -> Link {
+        self.machines[self.index(name)].link.clone()
     }
 
     /// Cuts a node off from the broker. The node keeps running.
@@ -252,39 +370,44 @@ impl TestCluster {
 
     /// Stops the broker, which closes all connections and loses its retained messages and the sessions of consumers.
     pub async fn stop_broker(&mut self) {
-        self.network.stop_broker().await;
+        self.network.kill_broker();
+        self.network.wipe_broker();
     }
 
-    /// Starts the broker again after [`stop_broker`](Self::stop_broker).
+    /// Like [`stop_broker`](Self::stop_broker), but the broker keeps all its data, as one with persistence does.
+    pub async fn stop_broker_keeping_data(&mut self) {
+        self.network.kill_broker();
+    }
+
+    /// Starts the broker again after it was stopped.
     pub async fn start_broker(&mut self) {
-        let started = self.network.start_broker().await;
-        started.expect("cannot start the broker");
+        self.network.start_broker();
     }
 
-    fn add_machine(&mut self, name: &str) {
-        let is_new = self.machines.iter().all(|machine| machine.name != name);
-        assert!(is_new, "the cluster already has a node {name:?}");
-        let link = self.network.add_link();
-        self.machines.push(Machine {
-            name: name.to_owned(),
-            link: link.expect("cannot open a loopback port"),
-            process: None,
-        });
+    fn data_dir(&self, index: usize) -> PathBuf {
+        self.dir.path().join(index.to_string())
+    }
+
+    fn deadline(&self) -> Duration {
+        match self.simulation {
+            Some(_) => VIRTUAL_DEADLINE,
+            None => DEADLINE,
+        }
     }
 
     /// Begins to start a machine's node at once. The future waits for the result.
     fn launch(&self, index: usize) -> impl Future<Output = Process> + use<> {
-        let Machine { name, link, .. } = &self.machines[index];
-        let builder = self.builder(&link.url, name);
-        let builder = builder.data_dir(self.dir.path().join(index.to_string()));
-        let runtime = Background::start(format!("test-node-{index}"));
-        let runtime = runtime.expect("cannot start a thread");
-        let (starting, name) = (runtime.handle().spawn(builder.start()), name.clone());
+        let machine = &self.machines[index];
+        let builder = self.builder(&machine.link.url, &machine.name);
+        let builder = builder.data_dir(self.data_dir(index));
+        let thread = format!("test-node-{index}");
+        let tasks = Executor::new(self.simulation.as_ref(), thread, machine.boot_id);
+        let (starting, name) = (tasks.spawn(builder.start()), machine.name.clone());
         async move {
             let node = starting.await.expect("starting a node does not panic");
             Process {
                 node: node.unwrap_or_else(|error| panic!("cannot start node {name:?}: {error}")),
-                runtime: Some(runtime),
+                tasks: Some(tasks),
             }
         }
     }
@@ -303,15 +426,25 @@ impl TestCluster {
         let has_default_timing =
             node.follows_link && node.failover.is_none() && node.heartbeat_interval.is_none();
         // A node that may create a new cluster first waits out the long lease, so a short timeout would gain little.
-        if has_default_timing && !node.mode.is_elect() {
+        if has_default_timing && !node.mode.is_elect() && self.simulation.is_none() {
             // It still follows the link, so that it grows on an overloaded machine.
             node.election_timeout = ELECTION_TIMEOUT;
         }
         // The temporary directory stands for a disk, even if it is in memory.
         node.storage.get_or_insert(replica::Storage::Disk);
         node.has_single_broker = true;
-        node.mqtt = reconnecting_quickly(node.mqtt);
+        node.mqtt = self.reconnecting_quickly(node.mqtt);
         node
+    }
+
+    /// Removes the backoff between connection attempts, so that a test does not wait for it in real time.
+    fn reconnecting_quickly(&self, mut mqtt: Mqtt) -> Mqtt {
+        if self.simulation.is_none() {
+            for options in &mut mqtt.brokers {
+                options.backoff_max = options.backoff_min;
+            }
+        }
+        mqtt
     }
 
     /// Whether there is a leader, every node knows it, and nodes that join one by one have been given their votes.
@@ -346,8 +479,9 @@ impl TestCluster {
                 return found;
             }
             assert!(
-                started.elapsed() < DEADLINE,
-                "waited {DEADLINE:?} for {what}: {self:#?}"
+                started.elapsed() < self.deadline(),
+                "waited {:?} for {what}: {self:#?}",
+                self.deadline()
             );
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -383,7 +517,7 @@ impl fmt::Debug for TestCluster {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        self.runtime = None;
+        self.tasks = None;
         // The test's tasks outlive the node, unlike those of a real process, and must see that it has ended.
         let shared = self.node.shared();
         shared.set_leases(Default::default());
@@ -396,10 +530,10 @@ impl Drop for Process {
     }
 }
 
-/// Removes the backoff between connection attempts, so that a test does not wait for it after an outage.
-fn reconnecting_quickly(mut mqtt: Mqtt) -> Mqtt {
-    for options in &mut mqtt.brokers {
-        options.backoff_max = options.backoff_min;
-    }
-    mqtt
+fn seed() -> u64 {
+    let parse = |text: String| {
+        text.parse()
+            .unwrap_or_else(|_| panic!("{SEED} must be a number, not {text:?}"))
+    };
+    std::env::var(SEED).map_or(1, parse)
 }

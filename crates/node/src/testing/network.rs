@@ -1,120 +1,101 @@
-//! The broker of a test cluster, and a TCP proxy in front of it for each node.
+//! The broker of a test cluster, and the ports through which nodes reach it.
 //!
-//! The proxies keep their ports, so the broker can restart on any free one.
+//! Each port belongs to one [`Link`], and stays the same when the broker restarts. It is a TCP port on loopback, or a
+//! simulated one if the clock is paused.
 
 use std::io;
 use std::net::Ipv4Addr;
+use std::sync::Arc;
 
-use mqtt::broker::EmbeddedBroker;
-use tokio::net::{TcpListener, TcpStream};
+use mqtt::broker::BrokerCore;
+use mqtt::rt::Simulation;
+use tokio::net::TcpListener;
 use tokio::sync::watch;
 
-use crate::background::Background;
+use super::executor::Executor;
+use super::link::{Link, Wire};
 
-/// The broker and the thread on which it and the proxies run.
+/// The broker and the tasks that carry its connections.
 pub(super) struct Network {
-    broker: Option<EmbeddedBroker>,
+    /// The broker's sessions and retained messages, which can outlast a stop.
+    data: BrokerCore,
     /// `None` while the broker is stopped.
-    broker_port: watch::Sender<Option<u16>>,
-    runtime: Background,
+    running: watch::Sender<Option<BrokerCore>>,
+    simulation: Option<Arc<Simulation>>,
+    tasks: Executor,
 }
 
 impl Network {
-    pub(super) async fn start() -> io::Result<Network> {
-        let mut network = Network {
-            broker: None,
-            broker_port: watch::Sender::new(None),
-            runtime: Background::start("test-broker".to_owned())?,
-        };
-        network.start_broker().await?;
-        Ok(network)
-    }
-
-    pub(super) async fn start_broker(&mut self) -> io::Result<()> {
-        if self.broker.is_none() {
-            let starting = self.runtime.handle().spawn(EmbeddedBroker::start());
-            let broker = starting.await?.map_err(io::Error::other)?;
-            self.broker_port.send_replace(Some(broker.port()));
-            self.broker = Some(broker);
-        }
-        Ok(())
-    }
-
-    pub(super) async fn stop_broker(&mut self) {
-        self.broker_port.send_replace(None);
-        if let Some(broker) = self.broker.take() {
-            broker.shutdown().await;
+    pub(super) fn start(simulation: Option<Arc<Simulation>>) -> Network {
+        let data = BrokerCore::default();
+        Network {
+            running: watch::Sender::new(Some(data.clone())),
+            data,
+            tasks: Executor::new(simulation.as_ref(), "test-broker".to_owned(), 0),
+            simulation,
         }
     }
 
-    /// Starts a proxy on a free loopback port.
+    pub(super) fn start_broker(&mut self) {
+        if self.running.borrow().is_none() {
+            self.running.send_replace(Some(self.data.clone()));
+        }
+    }
+
+    /// Closes all connections without publishing their wills.
+    pub(super) fn kill_broker(&mut self) {
+        self.data.drop_wills();
+        self.running.send_replace(None);
+    }
+
+    pub(super) fn wipe_broker(&mut self) {
+        self.data = BrokerCore::default();
+    }
+
+    /// Opens a port with a new link behind it.
     pub(super) fn add_link(&self) -> io::Result<Link> {
-        let listener = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
-        listener.set_nonblocking(true)?;
-        let link = Link {
-            url: format!("mqtt://{}", listener.local_addr()?),
-            is_cut: watch::Sender::new(false),
+        let (state, wire) = Wire::new(self.running.subscribe());
+        let port = match self.simulation.as_ref().zip(self.tasks.process()) {
+            Some((simulation, process)) => {
+                // The simulation keeps its listeners, so they must not keep the process, which keeps the simulation.
+                let (attempts, mut queue) = tokio::sync::mpsc::unbounded_channel();
+                let carrier = wire.clone();
+                process.spawn(async move {
+                    while let Some(client) = queue.recv().await {
+                        mqtt::rt::spawn(carrier.clone().carry(client));
+                    }
+                });
+                simulation.listen(move || {
+                    let (wire, attempts) = (wire.clone(), attempts.clone());
+                    Box::pin(async move {
+                        let (near, far) = wire.handshake().await?;
+                        let _ = attempts.send(far);
+                        Ok(near)
+                    })
+                })
+            }
+            None => {
+                let listener = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
+                listener.set_nonblocking(true)?;
+                let port = listener.local_addr()?.port();
+                self.tasks.spawn(accept(listener, wire));
+                port
+            }
         };
-        let _context = self.runtime.handle().enter();
-        tokio::spawn(accept(
-            TcpListener::from_std(listener)?,
-            self.broker_port.subscribe(),
-            link.is_cut.subscribe(),
-        ));
-        Ok(link)
+        Ok(Link::new(format!("mqtt://127.0.0.1:{port}"), state))
     }
 }
 
-/// A path to the broker that can be cut.
-pub(super) struct Link {
-    pub(super) url: String,
-    is_cut: watch::Sender<bool>,
-}
-
-impl Link {
-    pub(super) fn is_cut(&self) -> bool {
-        *self.is_cut.borrow()
-    }
-
-    pub(super) fn set_cut(&self, is_cut: bool) {
-        self.is_cut.send_replace(is_cut);
-    }
-}
-
-async fn accept(
-    listener: TcpListener,
-    broker_port: watch::Receiver<Option<u16>>,
-    is_cut: watch::Receiver<bool>,
-) {
+async fn accept(listener: std::net::TcpListener, wire: Wire) {
+    let listener = TcpListener::from_std(listener).expect("cannot listen on a loopback port");
     loop {
         match listener.accept().await {
             Ok((client, _)) => {
-                tokio::spawn(serve(client, *broker_port.borrow(), is_cut.clone()));
+                let _ = client.set_nodelay(true);
+                tokio::spawn(wire.clone().carry(client));
             }
             // The process may be out of file descriptors for a moment.
             Err(_) => tokio::time::sleep(super::POLL_INTERVAL).await,
         }
     }
-}
-
-/// Forwards one connection until it ends or the link is cut.
-///
-/// A cut closes only the broker's side. The broker therefore publishes the Last Will at once, while the client notices
-/// nothing but silence. Its side is closed when the link is restored, so that it reconnects without waiting for a timeout.
-async fn serve(mut client: TcpStream, port: Option<u16>, mut is_cut: watch::Receiver<bool>) {
-    tokio::select! {
-        biased;
-        _ = is_cut.wait_for(|is_cut| *is_cut) => {}
-        _ = forward(&mut client, port) => return,
-    }
-    let _ = is_cut.wait_for(|is_cut| !is_cut).await;
-}
-
-async fn forward(client: &mut TcpStream, port: Option<u16>) -> io::Result<()> {
-    let port = port.ok_or(io::ErrorKind::ConnectionRefused)?;
-    let mut broker = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).await?;
-    client.set_nodelay(true)?;
-    broker.set_nodelay(true)?;
-    tokio::io::copy_bidirectional(client, &mut broker).await?;
-    Ok(())
 }

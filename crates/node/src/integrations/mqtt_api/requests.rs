@@ -11,7 +11,7 @@ use integrations::{
     ApiAnswer, ApiCall, ApiEffect, ApiError, ApiInput, ApiMessage, ApiServer, ApiWatch, Arrival,
     Copies, ReplyTo, WriteAccess, fit_answer, request_sender,
 };
-use mqtt::{Properties, PublishError};
+use mqtt::{Properties, PublishError, rt};
 use raft::Time;
 use replica::{Link, Name, TaskEnd, Token};
 use tokio::sync::mpsc;
@@ -86,9 +86,7 @@ impl Requests {
         speaker: Speaker,
         started: SessionStart,
     ) -> Option<Requests> {
-        let mut tag = [0; 8];
-        getrandom::fill(&mut tag).ok()?;
-        let tag = u64::from_be_bytes(tag);
+        let tag = u64::from_be_bytes(crate::brokers::setup::random().ok()?);
         let (task_ends, ended) = mpsc::unbounded_channel();
         let mut server = ApiServer::new(&api.root, &api.name, access, tag);
         if api.copies.is_some() {
@@ -200,7 +198,7 @@ impl Requests {
                 ApiEffect::Call(asked) => self.call(asked),
                 ApiEffect::Revoke(lease) => {
                     let kv = self.kv.clone();
-                    tokio::spawn(async move { kv.revoke(lease).await });
+                    rt::spawn(async move { kv.revoke(lease).await });
                 }
                 ApiEffect::Refused(why) => self.shared.count_rejection(why.to_owned()),
             }

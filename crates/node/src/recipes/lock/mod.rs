@@ -15,6 +15,7 @@ use std::fmt;
 use std::time::Duration;
 
 use bytes::Bytes;
+use mqtt::rt;
 use raft::Time;
 use replica::{Condition, KeyEvent, KeyRange, Queue, Target};
 use service::MoveReason;
@@ -82,7 +83,7 @@ impl Held {
             term: place.term,
             entry: place.entry,
             removed,
-            looker: tokio::spawn(looking),
+            looker: rt::spawn(looking),
             service: None,
         }
     }

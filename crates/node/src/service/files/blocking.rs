@@ -26,7 +26,7 @@ impl<T: Send + 'static> Blocking<T> {
         work: impl FnOnce(&mut T) -> Result<R> + Send + 'static,
     ) -> Result<R> {
         let mut state = Arc::clone(&self.0).lock_owned().await;
-        tokio::task::spawn_blocking(move || work(&mut state))
+        mqtt::rt::spawn_blocking(move || work(&mut state))
             .await
             .map_err(|_| Error::Closed)?
     }

@@ -119,7 +119,7 @@ impl StoredFiles {
             }
             Ok(Some(StoredFiles::of(&copy)))
         };
-        tokio::task::spawn_blocking(write)
+        mqtt::rt::spawn_blocking(write)
             .await
             .map_err(|_| Error::Closed)?
     }

@@ -1,0 +1,3 @@
+//! Tests the library's public API on tokio's paused clock.
+
+mod faults;
