@@ -185,7 +185,7 @@ impl Hub {
             outbox.tell(Control::Subscribed { packet_id, granted });
             retained
                 .into_iter()
-                .for_each(|message| outbox.push(message));
+                .for_each(|message| outbox.push(message, 1));
         });
     }
 
@@ -212,13 +212,13 @@ impl State {
     }
 
     fn publish(&mut self, from: ClientNumber, message: Message) {
-        for (number, wish) in self.subscribers.of_topic(&message.topic, from) {
+        for (number, (wish, filters)) in self.subscribers.of_topic(&message.topic, from) {
             let heard = Message {
                 qos: lower(message.qos, wish.qos),
                 retain: message.retain && wish.as_published,
                 ..message.clone()
             };
-            self.with(number, |outbox| outbox.push(heard));
+            self.with(number, |outbox| outbox.push(heard, filters));
         }
         if message.retain {
             match message.payload.is_empty() {

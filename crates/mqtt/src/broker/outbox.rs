@@ -26,7 +26,7 @@ pub(super) struct Outbox {
 pub(super) struct Backlog {
     /// Messages that were sent, with their packet ids.
     unacknowledged: VecDeque<(u16, Message)>,
-    waiting: VecDeque<Stored>,
+    waiting: VecDeque<(u16, Stored)>,
     /// The size of the messages in both queues.
     bytes: usize,
     last_id: u16,
@@ -51,14 +51,26 @@ impl Outbox {
         packets::write(self.protocol, control, &mut self.bytes);
     }
 
-    /// Queues a message with the QoS at which the client is to receive it.
-    pub(super) fn push(&mut self, message: Message) {
+    /// Queues a message with the QoS at which the client is to receive it. It has matched `filters` subscriptions.
+    ///
+    /// Packet ids are given out as by Mosquitto, on which consumers rely: in sequence, and also to messages that are
+    /// dropped. With MQTT 3.1.1 those include the copies for further subscriptions.
+    pub(super) fn push(&mut self, message: Message, filters: usize) {
+        let id = next_id(self.backlog.last_id);
+        if message.qos != QoS::AtMostOnce {
+            let copies = if self.protocol == Protocol::V311 {
+                filters
+            } else {
+                1
+            };
+            self.backlog.last_id = (1..copies).fold(id, |id, _| next_id(id));
+        }
         if self.bytes.len().max(self.backlog.bytes) > MAX_BYTES {
             return;
         }
         if message.qos != QoS::AtMostOnce {
             self.backlog.bytes += size(&message);
-            self.backlog.waiting.push_back(Stored::new(message));
+            self.backlog.waiting.push_back((id, Stored::new(message)));
             self.send_waiting();
         } else if self.receive_maximum > 0 {
             self.write(&message, 0, false);
@@ -94,12 +106,10 @@ impl Outbox {
 
     fn send_waiting(&mut self) {
         while self.backlog.unacknowledged.len() < usize::from(self.receive_maximum)
-            && let Some(stored) = self.backlog.waiting.pop_front()
+            && let Some((id, stored)) = self.backlog.waiting.pop_front()
         {
-            let id = self.backlog.last_id.checked_add(1).unwrap_or(1);
             match stored.unexpired() {
                 Some(message) if self.write(&message, id, false) => {
-                    self.backlog.last_id = id;
                     self.backlog.unacknowledged.push_back((id, message));
                 }
                 _ => self.backlog.bytes -= size(&stored.message),
@@ -111,6 +121,10 @@ impl Outbox {
         let (protocol, max) = (self.protocol, self.max_packet);
         packets::write_message(protocol, message, (packet_id, dup), max, &mut self.bytes)
     }
+}
+
+fn next_id(id: u16) -> u16 {
+    id.checked_add(1).unwrap_or(1)
 }
 
 fn size(message: &Message) -> usize {

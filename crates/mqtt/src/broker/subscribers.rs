@@ -44,20 +44,27 @@ impl Subscribers {
         }
     }
 
-    /// Each client that hears of the topic once, with the best of its wishes. The order is fixed, so that simulations repeat.
-    pub(super) fn of_topic(&self, topic: &str, from: ClientNumber) -> BTreeMap<ClientNumber, Wish> {
+    /// Each client that hears of the topic once, with the best of its wishes and their number.
+    ///
+    /// The order is fixed, so that simulations repeat.
+    pub(super) fn of_topic(
+        &self,
+        topic: &str,
+        from: ClientNumber,
+    ) -> BTreeMap<ClientNumber, (Wish, usize)> {
         let named = self.topics.get(topic).into_iter();
         let matching = self
             .filters
             .iter()
             .filter(|(filter, _)| matches(topic, filter));
-        let mut hear: BTreeMap<ClientNumber, Wish> = BTreeMap::new();
+        let mut hear: BTreeMap<ClientNumber, (Wish, usize)> = BTreeMap::new();
         for (client, wish) in named.chain(matching.map(|(_, wishes)| wishes)).flatten() {
             if wish.no_local && *client == from {
                 continue;
             }
             hear.entry(*client)
-                .and_modify(|best| {
+                .and_modify(|(best, filters)| {
+                    *filters += 1;
                     best.qos = if best.qos == QoS::AtMostOnce {
                         wish.qos
                     } else {
@@ -65,7 +72,7 @@ impl Subscribers {
                     };
                     best.as_published |= wish.as_published;
                 })
-                .or_insert(*wish);
+                .or_insert((*wish, 1));
         }
         hear
     }
