@@ -7,7 +7,7 @@
 # It needs only Rust and a C compiler. Without Mosquitto the tests use the embedded broker; those that need root or a
 # missing program are skipped. With MQRAFT_REQUIRE_ALL=1 they fail instead.
 #
-#   --all            also runs the other tests with sockets and real processes
+#   --all            also runs the slower tests
 #   --rest           runs only the tests that the last quick run left out or skipped
 #   --full           runs every seed and round, with the full load and the bounds on real time, and needs an idle
 #                    machine; the same as MQRAFT_TEST_SIZE=full
@@ -16,8 +16,8 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-# The test programs that wait in real time.
-real_time_programs=(--test e2e --test library --test sessions --test brokers)
+# The test programs that are not quick. All but the last wait in real time.
+slow_programs=(--test e2e --test library --test sessions --test brokers --test runs)
 # The names of the tests that the last quick run did not run.
 not_run=${CARGO_TARGET_DIR:-target}/tests-not-run
 
@@ -61,9 +61,9 @@ leftover_processes() {
   grep -lsF "TMPDIR=$scratch/tmp" /proc/[0-9]*/environ | cut -d / -f 3 || true
 }
 
-# The sorted names of the tests that wait in real time.
-list_real_time_tests() {
-  cargo test --quiet --workspace --locked "${real_time_programs[@]}" -- --list "$@" | sed -n 's/: test$//p' | sort
+# The sorted names of the tests in those programs.
+list_slow_tests() {
+  cargo test --quiet --workspace --locked "${slow_programs[@]}" -- --list "$@" | sed -n 's/: test$//p' | sort
 }
 
 # `cargo test` does not build the packages' native libraries. Only tests that are not quick load them.
@@ -77,8 +77,8 @@ fi
 # shellcheck disable=SC2046  # The names of tests contain no spaces.
 case $choice in
   quick)
-    list_real_time_tests >"$scratch/listed"
-    list_real_time_tests --ignored >"$scratch/ignored"
+    list_slow_tests >"$scratch/listed"
+    list_slow_tests --ignored >"$scratch/ignored"
     sed -n 's/^\([a-z][^ ]*\).*/^\1/p' scripts/quick-tests.txt >"$scratch/quick"
     comm -23 "$scratch/listed" "$scratch/ignored" | grep -v -f "$scratch/quick" >"$scratch/left-out"
     set -- -- --exact $(sed 's/^/--skip=/' "$scratch/left-out")
@@ -140,7 +140,7 @@ elif [ $((passed + failed + skipped)) = 0 ]; then
   result=1
 fi
 if [ "$choice" = quick ]; then
-  echo "Left out: $(grep -c . "$scratch/left-out") slower tests with sockets and real processes. --all runs them too."
+  echo "Left out: $(grep -c . "$scratch/left-out") slower tests, most of them with sockets and real processes. --all runs them too."
 fi
 if [ "$size" = sample ]; then echo "Size: sample. --full adds seeds, load and time limits."; else echo "Size: $size."; fi
 echo "$passed passed, $failed failed, $skipped skipped"

@@ -6,7 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Our own crates by directory, and which of ours each may depend on in production.
-const LAYERS: [(&str, &str, &[&str]); 17] = [
+const LAYERS: [(&str, &str, &[&str]); 18] = [
     ("raft", "raft", &[]),
     ("protocol", "protocol", &["raft"]),
     ("replica", "replica", &["protocol", "raft"]),
@@ -48,6 +48,7 @@ const LAYERS: [(&str, &str, &[&str]); 17] = [
         "sim",
         &["integrations", "raft", "replica", "service", "store"],
     ),
+    ("scenarios", "scenarios", &["raft-over-mqtt"]),
     ("bench", "bench", &[]),
     (
         "testkit",
@@ -237,4 +238,32 @@ fn sources(dir: &Path) -> Vec<PathBuf> {
         }
     }
     files
+}
+
+#[test]
+fn a_normal_build_has_no_simulation_and_no_paused_clock() {
+    for package in ["raft-over-mqtt", "mqraft", "node-package", "python-package"] {
+        let output = std::process::Command::new(env!("CARGO"))
+            .args(["tree", "--offline", "--locked", "--edges", "normal"])
+            .args([
+                "--prefix",
+                "none",
+                "--format",
+                "{p} {f}",
+                "--package",
+                package,
+            ])
+            .current_dir(crates())
+            .output()
+            .expect("cargo runs");
+        let tree = String::from_utf8_lossy(&output.stdout);
+        assert!(tree.contains("\ntokio v"), "{output:?}");
+        for line in tree.lines() {
+            let mut words = line.split([' ', ',']);
+            assert!(
+                !words.any(|it| it == "test-util" || it == "simulation"),
+                "{package}: {line}"
+            );
+        }
+    }
 }

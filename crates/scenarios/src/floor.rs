@@ -1,0 +1,96 @@
+//! The downtime that safety requires after one event, in milliseconds.
+//!
+//! The rule has four parts:
+//!
+//! 1. **Work that nothing has hit goes on.** A standby's fate and a reset connection require no downtime, because the
+//!    leader still holds its lease.
+//! 2. **A successor waits for the lease.** It cannot tell a dead leader from one that is cut off and still working. The
+//!    wait ends sooner if the leader returns with its disk, because it knows that its earlier process has ended.
+//! 3. **Nodes that know nothing of the past wait for the longest lease,** since any node may hold one. This applies to
+//!    the first start, to empty disks, and to nodes that were all away for so long that another could have begun to lead.
+//! 4. **Nodes that need a majority wait until it is back.** `replicas` needs one, and so do stored keys on three or
+//!    more nodes.
+
+use crate::plan::{Event, Plan, Target};
+use crate::run::RESTART_DELAY;
+
+/// The longest lease of nodes with default settings.
+const LONGEST_DEFAULT_LEASE: u64 = 5_120;
+
+/// How long `ephemeral` nodes with keys wait for nodes that were killed, according to the manual.
+const EPHEMERAL_WAIT: u64 = 60_000;
+
+/// Returns the longest lease that any node of the plan can hold.
+pub(crate) fn longest_lease(plan: &Plan) -> u64 {
+    let rolled = plan.events().filter_map(|event| match event {
+        Event::Rollout { failover, .. } => failover,
+        _ => None,
+    });
+    let leases = rolled
+        .chain(plan.options.failover)
+        .map(|failover| failover * 6 / 10);
+    leases.fold(LONGEST_DEFAULT_LEASE, u64::max)
+}
+
+/// Returns the floor for an event that hits a healthy site whose leader has this lease.
+///
+/// Returns `None` for failures of the handler, whose pauses serve other ends than safety.
+pub(crate) fn floor(plan: &Plan, event: Event, lease: u64) -> Option<u64> {
+    let (nodes, longest) = (plan.round_trips.len(), longest_lease(plan));
+    let has_disks = !plan.options.ephemeral;
+    let (target, away, remembers) = match event {
+        Event::Poison { .. } | Event::Outage { .. } => return None,
+        Event::Reset { .. } | Event::Backlog { .. } => return Some(0),
+        Event::Rollout { .. } if nodes > 1 => return Some(0),
+        Event::Rollout { new_names, .. } => (Target::All, RESTART_DELAY, has_disks && !new_names),
+        Event::Crash { target, down } => (target, down, has_disks),
+        Event::PowerCut { target, down } | Event::Replace { target, down } => (target, down, false),
+        // The leader cannot notice the silence before its lease is in doubt.
+        Event::Silence { target } => (target, lease, true),
+        Event::Stall { target, time } => (target, time, true),
+        Event::BrokerAway { time, .. } => (Target::All, time, true),
+    };
+    let (hit, hits_leader) = (
+        target.count(nodes),
+        matches!(target, Target::Leader | Target::All),
+    );
+    let needs_majority = plan.options.replicas || plan.has_keys() && nodes >= 3;
+    if hit == nodes || needs_majority && 2 * hit >= nodes {
+        let knows_past = remembers && away <= longest;
+        let keys = if plan.has_keys() && !has_disks && !remembers {
+            EPHEMERAL_WAIT
+        } else {
+            0
+        };
+        // Work under a lease outlasts the start of an outage of the network. A consumer needs the broker.
+        let is_network = matches!(event, Event::Stall { .. } | Event::BrokerAway { .. });
+        let bridged = if is_network && plan.consumer().is_none() {
+            lease
+        } else {
+            0
+        };
+        return Some(away.saturating_sub(bridged) + if knows_past { 0 } else { longest } + keys);
+    }
+    Some(match (hits_leader, remembers) {
+        (false, _) => 0,
+        (true, true) => lease.min(away),
+        (true, false) => lease,
+    })
+}
+
+/// Returns what a site may take beyond its floor: a second and ten round trips.
+pub(crate) fn allowance(plan: &Plan) -> u64 {
+    1_000 + 10 * plan.longest_round_trip()
+}
+
+/// Returns how long work may take to resume after overlapping events have ended.
+///
+/// Each event can cost the longest lease twice: once to notice it, and once to wait the lease out.
+pub(crate) fn loose_bound(plan: &Plan) -> u64 {
+    let keys = if plan.has_keys() && plan.options.ephemeral {
+        EPHEMERAL_WAIT
+    } else {
+        0
+    };
+    plan.steps.len() as u64 * (2 * longest_lease(plan) + allowance(plan)) + keys
+}

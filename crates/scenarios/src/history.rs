@@ -1,0 +1,133 @@
+//! What a run has shown from outside. The judges read nothing else.
+
+use std::fmt;
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use tokio::time::Instant;
+
+use crate::plan::Event;
+
+/// One observation. Messages are numbered in the order in which they were published.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) enum Fact {
+    /// A new phase begins. `is_well` says whether the site had recovered from the one before.
+    Phase {
+        phase: Phase,
+        is_well: bool,
+    },
+    /// The lease of the working node, at the start of a phase.
+    Lease(u64),
+    /// The last scheduled fault has ended.
+    FaultsEnded,
+    /// Something that the run did to a machine or the broker.
+    Action(String),
+    /// A node has begun its work, or a call of its handler.
+    Begun(String),
+    Ended(String),
+    /// The broker has accepted this message.
+    Published(u64),
+    /// A handler has succeeded with these messages.
+    Handled(Vec<u64>),
+    DeadLetter(u64),
+    /// A node's program has ended with this error.
+    Exited {
+        node: String,
+        error: String,
+    },
+    /// The answer of `health()` on one node.
+    Health {
+        node: String,
+        is_ok: bool,
+        is_node_ok: bool,
+        lost: u64,
+        verdict: String,
+    },
+    Log {
+        node: String,
+        is_warning: bool,
+        message: String,
+    },
+    /// The sum of the exact counters at the end.
+    Counted(u64),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum Phase {
+    Start,
+    Event(Event),
+    /// All nodes are stopped in order. Work is no longer expected.
+    Stop,
+}
+
+/// Facts with their times in milliseconds, in order.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct History(pub(crate) Vec<(u64, Fact)>);
+
+impl fmt::Display for History {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (at, fact) in &self.0 {
+            write!(f, "{:4}.{:03}  ", at / 1_000, at % 1_000)?;
+            match fact {
+                Fact::Log {
+                    node,
+                    is_warning,
+                    message,
+                } => {
+                    let level = if *is_warning { "WARN" } else { "info" };
+                    writeln!(f, "    {node} {level}: {message}")?;
+                }
+                fact => writeln!(f, "{fact:?}")?,
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Collects the history of a run from all its tasks.
+#[derive(Clone)]
+pub(crate) struct Recorder {
+    started: Instant,
+    history: Arc<Mutex<History>>,
+}
+
+impl Recorder {
+    pub(crate) fn new() -> Recorder {
+        Recorder {
+            started: Instant::now(),
+            history: Arc::default(),
+        }
+    }
+
+    pub(crate) fn now(&self) -> u64 {
+        self.started.elapsed().as_millis() as u64
+    }
+
+    pub(crate) fn record(&self, fact: Fact) {
+        self.record_at(self.now(), fact);
+    }
+
+    pub(crate) fn record_at(&self, at: u64, fact: Fact) {
+        let facts = &mut self.history().0;
+        facts.insert(facts.partition_point(|(time, _)| *time <= at), (at, fact));
+    }
+
+    /// Records that a node works until the guard is dropped.
+    pub(crate) fn working(&self, node: &str) -> Working {
+        self.record(Fact::Begun(node.to_owned()));
+        Working(self.clone(), node.to_owned())
+    }
+
+    pub(crate) fn history(&self) -> MutexGuard<'_, History> {
+        self.history
+            .lock()
+            .unwrap_or_else(std::sync::PoisonError::into_inner)
+    }
+}
+
+pub(crate) struct Working(Recorder, String);
+
+impl Drop for Working {
+    fn drop(&mut self) {
+        self.0.record(Fact::Ended(std::mem::take(&mut self.1)));
+    }
+}

@@ -1,0 +1,178 @@
+//! Each judge accepts a sound history, and rejects it once one fact is changed.
+
+use super::*;
+use crate::plan::{Consumer, Count, Options, Step, Target, Work};
+
+const POWER_CUT: Event = Event::PowerCut {
+    target: Target::Leader,
+    down: 20_000,
+};
+
+fn plan(work: Work) -> Plan {
+    Plan {
+        seed: 0,
+        round_trips: vec![80, 80],
+        options: Options::default(),
+        work,
+        steps: vec![Step {
+            event: POWER_CUT,
+            after: None,
+        }],
+    }
+}
+
+fn phase(phase: Phase) -> Fact {
+    Fact::Phase {
+        phase,
+        is_well: true,
+    }
+}
+
+fn health(is_ok: bool, lost: u64) -> Fact {
+    Fact::Health {
+        node: "b".into(),
+        is_ok,
+        is_node_ok: true,
+        lost,
+        verdict: "some verdict".into(),
+    }
+}
+
+/// The facts of every history here: the leader loses power at 20 s, with a lease of 5 s.
+fn signatures(work: Work, facts: impl IntoIterator<Item = (u64, Fact)>) -> Vec<String> {
+    let mut history = vec![
+        (0, phase(Phase::Start)),
+        (0, Fact::FaultsEnded),
+        (20_000, phase(Phase::Event(POWER_CUT))),
+        (20_000, Fact::Lease(5_000)),
+        (40_000, Fact::FaultsEnded),
+        (100_000, phase(Phase::Stop)),
+    ];
+    history.extend(facts);
+    history.sort_by_key(|(at, _)| *at);
+    let findings = judge(&plan(work), &History(history));
+    findings.into_iter().map(|it| it.signature).collect()
+}
+
+/// Judges work that stops on `a` and starts on `b` at these times.
+fn failover(stops: u64, resumes: u64, more: &[(u64, Fact)]) -> Vec<String> {
+    let facts = [
+        (5_000, Fact::Begun("a".into())),
+        (stops, Fact::Ended("a".into())),
+        (resumes, Fact::Begun("b".into())),
+    ];
+    signatures(Work::Lead { stores_key: false }, [&facts, more].concat())
+}
+
+/// Judges a consumer that gets the messages 1 to 3, and handles these.
+fn consumer(handled: &[u64], more: &[(u64, Fact)]) -> Vec<String> {
+    let published = (1..=3).map(|number| (10_000, Fact::Published(number)));
+    let handled = handled
+        .iter()
+        .map(|number| (10_100, Fact::Handled(vec![*number])));
+    let work = Work::Consume(Consumer {
+        count: Some(Count::Total),
+        ..Consumer::default()
+    });
+    signatures(work, published.chain(handled).chain(more.iter().cloned()))
+}
+
+#[test]
+fn work_may_touch_but_not_overlap() {
+    assert!(failover(20_000, 20_000, &[]).is_empty());
+    assert_eq!(failover(20_001, 20_000, &[]), ["never-two.equal-options"]);
+}
+
+#[test]
+fn messages_may_repeat_but_not_vanish_or_change_places() {
+    assert!(consumer(&[1, 2, 1, 2, 3], &[]).is_empty());
+    assert_eq!(consumer(&[1, 3, 2], &[]), ["exact.reordered"]);
+    assert_eq!(consumer(&[1, 3], &[]), ["exact.lost"]);
+    assert!(consumer(&[1, 3], &[(10_050, Fact::DeadLetter(2))]).is_empty());
+    assert!(consumer(&[1, 3], &[(11_000, health(true, 1))]).is_empty());
+}
+
+#[test]
+fn a_count_must_be_exact() {
+    let count = |sum| consumer(&[1, 2, 2, 3], &[(90_000, Fact::Counted(sum))]);
+    assert!(count(3).is_empty());
+    assert_eq!(count(2), ["exact.count"]);
+    assert_eq!(count(4), ["exact.count"]);
+}
+
+#[test]
+fn work_resumes_within_the_lease_a_second_and_ten_round_trips() {
+    assert!(failover(20_000, 26_800, &[]).is_empty());
+    assert_eq!(
+        failover(20_000, 26_801, &[]),
+        ["prompt.lead.power-cut-leader"]
+    );
+}
+
+#[test]
+fn work_must_run_and_a_backlog_must_drain_in_the_end() {
+    let stopped = failover(20_000, 25_000, &[(60_000, Fact::Ended("b".into()))]);
+    assert!(stopped.contains(&"progress.lead.stopped".to_owned()));
+    assert!(consumer(&[1, 2], &[]).contains(&"progress.consume.stopped".to_owned()));
+}
+
+#[test]
+fn the_verdict_follows_the_work() {
+    let wrong = "true-verdict.lead.ok-while-stopped".to_owned();
+    assert!(failover(20_000, 70_000, &[(55_000, health(true, 0))]).contains(&wrong));
+    assert!(!failover(20_000, 70_000, &[(55_000, health(false, 0))]).contains(&wrong));
+
+    let last = |is_ok| failover(20_000, 25_000, &[(99_000, health(is_ok, 0))]);
+    assert!(last(true).is_empty());
+    assert_eq!(last(false), ["true-verdict.never-ok.some-verdict"]);
+}
+
+#[test]
+fn only_a_fault_may_cause_a_warning() {
+    let warning = Fact::Log {
+        node: "a".into(),
+        is_warning: true,
+        message: "gw-1 is late".into(),
+    };
+    let warn_at = |at| failover(20_000, 25_000, &[(at, warning.clone())]);
+    assert_eq!(warn_at(1_000), ["quiet-log.start.is-late"]);
+    assert!(warn_at(21_000).is_empty());
+    assert_eq!(warn_at(100_001), ["quiet-log.stop.is-late"]);
+}
+
+/// The floors of two or three nodes with default settings and a lease of 1 s.
+#[test]
+fn the_floor_is_what_safety_requires() {
+    let mut plan = plan(Work::Lead { stores_key: false });
+    plan.round_trips.push(80);
+    let crash = |target, down| Event::Crash { target, down };
+    let away = |time| Event::BrokerAway {
+        time,
+        keeps_data: true,
+    };
+    for (event, expected) in [
+        (crash(Target::Leader, 0), 0),
+        (crash(Target::Leader, 20_000), 1_000),
+        (crash(Target::Standbys, 20_000), 0),
+        (crash(Target::All, 0), 0),
+        (
+            Event::Replace {
+                target: Target::All,
+                down: 0,
+            },
+            5_120,
+        ),
+        (POWER_CUT, 1_000),
+        (
+            Event::Reset {
+                target: Target::Leader,
+            },
+            0,
+        ),
+        (away(1_000), 0),
+        (away(5_000), 4_000),
+        (away(30_000), 34_120),
+    ] {
+        assert_eq!(floor(&plan, event, 1_000), Some(expected), "{event:?}");
+    }
+}

@@ -1,0 +1,357 @@
+//! What a run does: the site, its program, and the events that hit it. A seed draws a plan, and a file can hold one.
+
+use fastrand::Rng;
+use serde::{Deserialize, Serialize};
+
+/// Everything that decides a run. All times are in milliseconds.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Plan {
+    /// Seeds the random choices of the nodes and of tokio.
+    pub(crate) seed: u64,
+    /// Each machine's round trip to the broker.
+    pub(crate) round_trips: Vec<u64>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) options: Options,
+    pub(crate) work: Work,
+    pub(crate) steps: Vec<Step>,
+}
+
+/// The options of `elect`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct Options {
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) failover: Option<u64>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) replicas: bool,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) ephemeral: bool,
+    /// Whether the first machine has the best metric, the second the next best, and so on.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) metrics: bool,
+}
+
+/// What every node runs.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Work {
+    /// Work under `try_lead` that never ends.
+    Lead {
+        stores_key: bool,
+    },
+    Consume(Consumer),
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct Consumer {
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) batch: Option<usize>,
+    /// With this, the consumer has `exactly_once` and counts its messages.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) count: Option<Count>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) timeout: Option<u64>,
+    /// With this many attempts, the consumer has a dead-letter topic.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) attempts: Option<u32>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) retained: bool,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) availability: bool,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) mqtt_311: bool,
+    /// How long each call of the handler takes.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) call: u64,
+}
+
+/// The keys of an exact count.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Count {
+    /// One counter.
+    Total,
+    /// One counter for each device.
+    PerDevice,
+    /// One counter, and a state of 1 kB for each device.
+    WithStates,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Step {
+    pub(crate) event: Event,
+    /// The event comes this long after the start of the previous one. Without it, the site recovers first.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) after: Option<u64>,
+}
+
+/// The machines that an event hits.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Target {
+    Leader,
+    Standby,
+    Standbys,
+    All,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Event {
+    /// The processes are killed, and start again later.
+    Crash {
+        target: Target,
+        down: u64,
+    },
+    PowerCut {
+        target: Target,
+        down: u64,
+    },
+    /// The processes are killed, and later ones start under new names with empty disks.
+    Replace {
+        target: Target,
+        down: u64,
+    },
+    Reset {
+        target: Target,
+    },
+    /// The open connections die without notice, and new ones work.
+    Silence {
+        target: Target,
+    },
+    Stall {
+        target: Target,
+        time: u64,
+    },
+    BrokerAway {
+        time: u64,
+        keeps_data: bool,
+    },
+    /// One node after the other is stopped, and replaced by one with this failover time.
+    Rollout {
+        new_names: bool,
+        failover: Option<u64>,
+    },
+    /// This many messages of this size arrive at once.
+    Backlog {
+        messages: u64,
+        bytes: usize,
+    },
+    /// One message arrives on which every handler fails, or its process crashes.
+    Poison {
+        crashes: bool,
+    },
+    /// Every call of the handler fails for this long.
+    Outage {
+        time: u64,
+    },
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
+
+fn pick<T: Copy>(rng: &mut Rng, choices: &[T]) -> T {
+    choices[rng.usize(..choices.len())]
+}
+
+fn one_in(rng: &mut Rng, n: u32) -> bool {
+    rng.u32(..n) == 0
+}
+
+impl Plan {
+    pub(crate) fn draw(seed: u64) -> Plan {
+        let rng = &mut Rng::with_seed(seed);
+        let nodes = pick(rng, &[1, 2, 2, 2, 3, 3, 3, 4, 5]);
+        let usual = pick(rng, &[2, 2, 80, 80, 300]);
+        let is_mixed = one_in(rng, 6);
+        let mut round_trip = || match is_mixed {
+            true => pick(rng, &[2, 80]),
+            false => usual,
+        };
+        let round_trips = (0..nodes).map(|_| round_trip()).collect();
+        let options = Options {
+            failover: draw_failover(rng),
+            replicas: nodes >= 3 && one_in(rng, 5),
+            // A single node without a disk forgets everything at each restart.
+            ephemeral: one_in(rng, 5) && nodes >= 2,
+            metrics: rng.bool(),
+        };
+        let work = match rng.bool() {
+            true => Work::Lead {
+                stores_key: one_in(rng, 3),
+            },
+            false => Work::Consume(Consumer::draw(rng)),
+        };
+        let step = |index| Step {
+            event: Event::draw(rng, nodes, work, options),
+            after: (index > 0 && one_in(rng, 2)).then(|| pick(rng, &[0, 300, 2_000, 8_000])),
+        };
+        let count = 1 + seed as usize % 3;
+        Plan {
+            seed,
+            round_trips,
+            options,
+            work,
+            steps: (0..count).map(step).collect(),
+        }
+    }
+
+    pub(crate) fn consumer(&self) -> Option<Consumer> {
+        match self.work {
+            Work::Lead { .. } => None,
+            Work::Consume(consumer) => Some(consumer),
+        }
+    }
+
+    /// Whether the program stores keys, for which its nodes wait rather than lose them.
+    pub(crate) fn has_keys(&self) -> bool {
+        match self.work {
+            Work::Lead { stores_key } => stores_key,
+            Work::Consume(consumer) => consumer.count.is_some(),
+        }
+    }
+
+    pub(crate) fn longest_round_trip(&self) -> u64 {
+        self.round_trips.iter().copied().fold(1, u64::max)
+    }
+
+    pub(crate) fn has_poison(&self) -> bool {
+        self.events().any(|it| matches!(it, Event::Poison { .. }))
+    }
+
+    pub(crate) fn events(&self) -> impl Iterator<Item = Event> {
+        self.steps.iter().map(|step| step.event)
+    }
+}
+
+fn draw_failover(rng: &mut Rng) -> Option<u64> {
+    one_in(rng, 4).then(|| pick(rng, &[10_000, 30_000]))
+}
+
+impl Consumer {
+    fn draw(rng: &mut Rng) -> Consumer {
+        let counts = [Count::Total, Count::PerDevice, Count::WithStates];
+        Consumer {
+            batch: rng.bool().then(|| pick(rng, &[10, 100, 100])),
+            count: one_in(rng, 3).then(|| pick(rng, &counts)),
+            timeout: one_in(rng, 4).then(|| pick(rng, &[2_000, 20_000])),
+            attempts: rng.bool().then(|| rng.u32(1..=3)),
+            retained: one_in(rng, 3),
+            availability: one_in(rng, 4),
+            mqtt_311: one_in(rng, 4),
+            call: pick(rng, &[0, 0, 5, 200]),
+        }
+    }
+}
+
+impl Event {
+    fn draw(rng: &mut Rng, nodes: usize, work: Work, options: Options) -> Event {
+        if let Work::Consume(consumer) = work
+            && rng.bool()
+        {
+            return Event::draw_for_consumer(rng, consumer);
+        }
+        use Target::{All, Leader, Standby, Standbys};
+        let target = match nodes {
+            1 => Leader,
+            2 => pick(rng, &[Leader, Leader, Standby, All]),
+            _ => pick(rng, &[Leader, Leader, Standby, Standbys, All]),
+        };
+        let down = pick(rng, &[100, 100, 3_000, 20_000]);
+        match rng.u32(..10) {
+            0 | 1 => Event::Crash { target, down },
+            2 => Event::PowerCut {
+                target,
+                down: 20_000,
+            },
+            3 => Event::Replace { target, down },
+            4 => Event::Reset { target },
+            5 => Event::Silence { target },
+            6 => Event::Stall {
+                target,
+                time: pick(rng, &[500, 2_000, 20_000]),
+            },
+            7 => Event::BrokerAway {
+                time: pick(rng, &[100, 1_000, 5_000, 30_000]),
+                keeps_data: rng.bool(),
+            },
+            _ => Event::Rollout {
+                new_names: rng.bool(),
+                failover: match rng.bool() {
+                    true => pick(rng, &[None, None, Some(10_000), Some(30_000)]),
+                    false => options.failover,
+                },
+            },
+        }
+    }
+
+    fn draw_for_consumer(rng: &mut Rng, consumer: Consumer) -> Event {
+        match rng.u32(..5) {
+            // Without a dead-letter topic, the manual says that such a message stops the consumer.
+            0 | 1 if consumer.attempts.is_some() => Event::Poison {
+                crashes: rng.bool(),
+            },
+            2 => Event::Outage {
+                time: pick(rng, &[1_000, 10_000]),
+            },
+            3 => Event::Backlog {
+                messages: 3,
+                bytes: 300_000,
+            },
+            _ => Event::Backlog {
+                messages: 120,
+                bytes: 20,
+            },
+        }
+    }
+
+    pub(crate) fn target(self) -> Option<Target> {
+        match self {
+            Event::Crash { target, .. }
+            | Event::PowerCut { target, .. }
+            | Event::Replace { target, .. }
+            | Event::Reset { target }
+            | Event::Silence { target }
+            | Event::Stall { target, .. } => Some(target),
+            _ => None,
+        }
+    }
+
+    /// Names the kind of event, for the signature of a finding.
+    pub(crate) fn kind(self, nodes: usize) -> String {
+        let kind = match self {
+            Event::Crash { .. } => "crash",
+            Event::PowerCut { .. } => "power-cut",
+            Event::Replace { .. } => "replace",
+            Event::Reset { .. } => "reset",
+            Event::Silence { .. } => "silence",
+            Event::Stall { .. } => "stall",
+            Event::BrokerAway { .. } => "broker-away",
+            Event::Rollout { .. } if nodes == 1 => "rollout-alone",
+            Event::Rollout { .. } => "rollout",
+            Event::Backlog { .. } => "backlog",
+            Event::Poison { .. } => "poison",
+            Event::Outage { .. } => "outage",
+        };
+        match self.target() {
+            Some(_) if nodes == 1 => format!("{kind}-all"),
+            Some(target) => format!("{kind}-{target:?}").to_lowercase(),
+            None => kind.to_owned(),
+        }
+    }
+}
+
+impl Target {
+    /// Returns how many machines of a site this is.
+    pub(crate) fn count(self, nodes: usize) -> usize {
+        match self {
+            Target::Leader | Target::Standby => 1,
+            Target::Standbys => nodes - 1,
+            Target::All => nodes,
+        }
+    }
+}

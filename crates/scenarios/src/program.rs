@@ -1,0 +1,137 @@
+//! The program that every node runs, written as the manual teaches it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use raft_over_mqtt::RaftNode;
+use raft_over_mqtt::messaging::{ConsumeOptions, Message, Output};
+use tokio::sync::mpsc::UnboundedSender;
+use tokio::time::sleep;
+
+use crate::history::{Fact, Recorder};
+use crate::plan::{Consumer, Count, Work};
+use crate::sensor::{DEAD_LETTERS, DEVICES, Kind, Reading};
+
+/// The prefix of the keys whose sum is the exact count.
+pub(crate) const COUNTERS: &str = "count/";
+
+type Error = Box<dyn std::error::Error + Send + Sync>;
+
+/// What the programs share with the run.
+#[derive(Clone)]
+pub(crate) struct Surroundings {
+    pub(crate) recorder: Recorder,
+    /// While this is set, every call of a handler fails.
+    pub(crate) has_outage: Arc<AtomicBool>,
+    /// Takes the name of a node whose process ends, for its supervisor.
+    pub(crate) exits: UnboundedSender<String>,
+}
+
+/// Runs the work until the node is shut down. After an error the process exits.
+pub(crate) async fn main(node: RaftNode, work: Work, around: Surroundings) {
+    let name = node.name().to_owned();
+    let result = match work {
+        Work::Lead { stores_key } => lead(node, stores_key, around.recorder.clone()).await,
+        Work::Consume(consumer) => consume(node, consumer, around.clone()).await,
+    };
+    if let Err(error) = result {
+        let (node, error) = (name.clone(), error.to_string());
+        around.recorder.record(Fact::Exited { node, error });
+        let _ = around.exits.send(name);
+    }
+}
+
+async fn lead(node: RaftNode, stores_key: bool, recorder: Recorder) -> Result<(), Error> {
+    let name = node.name().to_owned();
+    node.try_lead(async move |leadership| {
+        let _working = recorder.working(&name);
+        if stores_key {
+            // The work does not depend on this write.
+            let _ = leadership.kv().add("rounds", 1).await;
+        }
+        std::future::pending().await
+    })
+    .await
+}
+
+async fn consume(node: RaftNode, consumer: Consumer, around: Surroundings) -> Result<(), Error> {
+    let mut options = ConsumeOptions::default()
+        .exactly_once(consumer.count.is_some())
+        .retained(consumer.retained);
+    if let Some(timeout) = consumer.timeout {
+        options = options.timeout(Duration::from_millis(timeout));
+    }
+    if let Some(attempts) = consumer.attempts {
+        options = options.dead_letter(DEAD_LETTERS, attempts);
+    }
+    if consumer.availability {
+        options = options.availability("available");
+    }
+    let name = node.name().to_owned();
+    let handler = move |batch, out| handle(batch, out, name.clone(), consumer, around.clone());
+    match consumer.batch {
+        Some(limit) => {
+            let handler = async move |batch, out| handler(batch, out).await;
+            node.consume_batches("meter", ["devices/+"], options.batch(limit), handler)
+                .await
+        }
+        None => {
+            let handler = async move |message, out| handler(vec![message], out).await;
+            node.consume_with("meter", ["devices/+"], options, handler)
+                .await
+        }
+    }
+}
+
+async fn handle(
+    batch: Vec<Message>,
+    out: Output,
+    name: String,
+    consumer: Consumer,
+    around: Surroundings,
+) -> Result<(), Error> {
+    let _working = around.recorder.working(&name);
+    let readings: Vec<Reading> = batch
+        .iter()
+        .filter_map(|it| Reading::parse(&it.text()))
+        .collect();
+    if consumer.call > 0 {
+        sleep(Duration::from_millis(consumer.call)).await;
+    }
+    if readings.iter().any(|it| it.kind == Kind::Crashes) {
+        let _ = around.exits.send(name);
+        return std::future::pending().await;
+    }
+    if readings.iter().any(|it| it.kind == Kind::Fails) {
+        return Err("not a reading".into());
+    }
+    if around.has_outage.load(Ordering::Relaxed) {
+        return Err("the database is down".into());
+    }
+    if let Some(keys) = consumer.count {
+        count(&readings, keys, &out).await?;
+    }
+    let numbers = readings.iter().map(|it| it.number).collect();
+    around.recorder.record(Fact::Handled(numbers));
+    Ok(())
+}
+
+async fn count(readings: &[Reading], keys: Count, out: &Output) -> raft_over_mqtt::Result<()> {
+    let mut sums = BTreeMap::<u64, i64>::new();
+    for reading in readings {
+        let device = reading.number % DEVICES;
+        let counter = if keys == Count::PerDevice { device } else { 0 };
+        *sums.entry(counter).or_default() += 1;
+        if keys == Count::WithStates {
+            out.kv()
+                .put(format!("state/{device}"), vec![0; 1_000])
+                .await?;
+        }
+    }
+    for (counter, sum) in sums {
+        out.kv().add(format!("{COUNTERS}{counter}"), sum).await?;
+    }
+    Ok(())
+}

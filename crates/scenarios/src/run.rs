@@ -1,0 +1,390 @@
+//! Carries a plan out on virtual time, and records its history.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use raft_over_mqtt::kv::KeyRange;
+use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
+use tokio::time::timeout;
+
+use crate::history::{Fact, History, Phase, Recorder};
+use crate::plan::{Event, Plan};
+use crate::program::{COUNTERS, Surroundings};
+use crate::sensor::{Kind, Sensor};
+use crate::site::Site;
+use crate::timeline::Timeline;
+
+/// How often a reading is published, and the logs are collected. All times are in milliseconds.
+const TICK: u64 = 1_000;
+
+const PROBE_INTERVAL: u64 = 4 * TICK;
+
+/// How long a supervisor waits before it restarts a program.
+pub(crate) const RESTART_DELAY: u64 = 500;
+
+/// The pause between two nodes of a rollout, as the manual advises it.
+const ROLLOUT_PAUSE: u64 = 15_000;
+
+/// How long a site must be well before the next event.
+const CALM: u64 = 8_000;
+
+/// How long a site gets to recover between two events.
+const RECOVERY: u64 = 90_000;
+
+/// How long it gets at the end. The manual allows five minutes for a back-off, and ten for the verdict after a loss.
+const FINAL_RECOVERY: u64 = 720_000;
+
+/// How long a run goes on without any work.
+const GIVE_UP: u64 = 180_000;
+
+/// Something that is scheduled to happen.
+#[derive(Clone, Copy)]
+enum Action {
+    Start(usize),
+    /// Starts a machine under a new name.
+    StartAnew(usize),
+    Resume(usize),
+    StartBroker,
+    EndOutage,
+    /// Stops one machine of a rollout. Its successor starts when it has exited.
+    Roll {
+        index: usize,
+        new_name: bool,
+        failover: Option<u64>,
+    },
+}
+
+struct Run<'a> {
+    plan: &'a Plan,
+    site: Site,
+    around: Surroundings,
+    exits: UnboundedReceiver<String>,
+    /// The actions by their time and a serial number. Restarts by a supervisor are no faults, and are kept apart.
+    agenda: BTreeMap<(u64, usize), Action>,
+    restarts: BTreeMap<usize, (u64, Action)>,
+    scheduled: usize,
+    /// What follows the exit of a machine that is being rolled.
+    successors: BTreeMap<usize, Action>,
+    /// `None` while the broker is away, before a consumer has started, and for work that is no consumer.
+    sensor: Option<Sensor>,
+    published: u64,
+    next_tick: u64,
+}
+
+/// Must be called on a runtime whose clock is paused.
+pub(crate) async fn run(plan: &Plan) -> History {
+    let (sender, exits) = unbounded_channel();
+    let around = Surroundings {
+        recorder: Recorder::new(),
+        has_outage: Default::default(),
+        exits: sender,
+    };
+    let mut run = Run {
+        plan,
+        site: Site::new(plan, around.clone()),
+        around,
+        exits,
+        agenda: BTreeMap::new(),
+        restarts: BTreeMap::new(),
+        scheduled: 0,
+        successors: BTreeMap::new(),
+        sensor: None,
+        published: 0,
+        next_tick: TICK,
+    };
+    run.start().await;
+    for step in &plan.steps {
+        let is_well = match step.after {
+            Some(delay) => {
+                run.pass(delay).await;
+                false
+            }
+            None => run.recover(RECOVERY).await,
+        };
+        run.begin(Phase::Event(step.event), is_well);
+        run.strike(step.event).await;
+    }
+    let is_well = run.recover(FINAL_RECOVERY).await;
+    run.stop(is_well).await;
+    run.around.recorder.history().clone()
+}
+
+impl Run<'_> {
+    async fn start(&mut self) {
+        self.begin(Phase::Start, true);
+        for index in 0..self.site.machines.len() {
+            self.site.start(index).await;
+        }
+        self.record(Fact::FaultsEnded);
+        if self.plan.consumer().is_some() {
+            let sensor =
+                Sensor::connect(self.site.cluster.url(), self.around.recorder.clone()).await;
+            sensor.retain_setting().await;
+            self.site.cluster.wait_for_consumer("meter").await;
+            self.sensor = Some(sensor);
+        }
+    }
+
+    async fn stop(&mut self, is_well: bool) {
+        self.sensor = None;
+        if is_well && self.plan.consumer().is_some_and(|it| it.count.is_some()) {
+            self.pass(CALM).await;
+            self.count().await;
+        }
+        self.begin(Phase::Stop, is_well);
+        for machine in &self.site.machines {
+            if let Some(node) = &machine.node {
+                let _ = node.shutdown().await;
+            }
+        }
+        self.site.collect_logs();
+    }
+
+    async fn count(&self) {
+        let Some(node) = &self.site.machines[self.site.leader()].node else {
+            return;
+        };
+        if let Ok(reading) = node.kv().list(KeyRange::Prefix(COUNTERS.into())).await {
+            let number = |value: &[u8]| str::from_utf8(value).ok()?.parse::<u64>().ok();
+            let counters = reading.pairs.iter().filter_map(|it| number(&it.value));
+            self.record(Fact::Counted(counters.sum()));
+        }
+    }
+
+    fn begin(&self, phase: Phase, is_well: bool) {
+        self.record(Fact::Phase { phase, is_well });
+        let leader = &self.site.machines[self.site.leader()].node;
+        if let Some(lease) = leader.as_ref().and_then(|it| it.status().lease) {
+            self.record(Fact::Lease(lease.as_millis() as u64));
+        }
+    }
+
+    async fn strike(&mut self, event: Event) {
+        match event {
+            Event::Crash { target, down } | Event::Replace { target, down } => {
+                for index in self.site.choose(target) {
+                    self.site.kill(index);
+                    self.restarts.remove(&index);
+                    match event {
+                        Event::Crash { .. } => self.schedule(down, Action::Start(index)),
+                        _ => self.schedule(down, Action::StartAnew(index)),
+                    }
+                }
+            }
+            Event::PowerCut { target, down } => {
+                for index in self.site.choose(target) {
+                    self.site.cut_power(index);
+                    self.restarts.remove(&index);
+                    self.schedule(down, Action::Start(index));
+                }
+            }
+            Event::Reset { target } => self
+                .site
+                .choose(target)
+                .iter()
+                .for_each(|it| self.link(*it).reset()),
+            Event::Silence { target } => self
+                .site
+                .choose(target)
+                .iter()
+                .for_each(|it| self.link(*it).go_silent()),
+            Event::Stall { target, time } => {
+                for index in self.site.choose(target) {
+                    self.link(index).stall();
+                    self.schedule(time, Action::Resume(index));
+                }
+            }
+            Event::BrokerAway { time, keeps_data } => {
+                self.sensor = None;
+                match keeps_data {
+                    true => self.site.cluster.stop_broker_keeping_data().await,
+                    false => self.site.cluster.stop_broker().await,
+                }
+                self.schedule(time, Action::StartBroker);
+            }
+            Event::Rollout {
+                new_names,
+                failover,
+            } => {
+                for index in 0..self.site.machines.len() {
+                    let roll = Action::Roll {
+                        index,
+                        new_name: new_names,
+                        failover,
+                    };
+                    self.schedule(index as u64 * ROLLOUT_PAUSE, roll);
+                }
+            }
+            Event::Backlog { messages, bytes } => self.publish(messages, Kind::Good, bytes).await,
+            Event::Poison { crashes: true } => self.publish(1, Kind::Crashes, 0).await,
+            Event::Poison { crashes: false } => self.publish(1, Kind::Fails, 0).await,
+            Event::Outage { time } => {
+                self.around.has_outage.store(true, Ordering::Relaxed);
+                self.schedule(time, Action::EndOutage);
+            }
+        }
+        if self.agenda.is_empty() {
+            self.record(Fact::FaultsEnded);
+        }
+    }
+
+    async fn act(&mut self, action: Action) {
+        match action {
+            Action::Start(index) => self.site.start(index).await,
+            Action::StartAnew(index) => {
+                if self.site.machines[index].node.is_none() {
+                    self.link(index).resume();
+                    self.site.rename(index);
+                    self.site.start(index).await;
+                }
+            }
+            Action::Resume(index) => self.link(index).resume(),
+            Action::StartBroker => {
+                self.record(Fact::Action("the broker starts".to_owned()));
+                self.site.cluster.start_broker().await;
+                if self.plan.consumer().is_some() && self.sensor.is_none() {
+                    let recorder = self.around.recorder.clone();
+                    self.sensor = Some(Sensor::connect(self.site.cluster.url(), recorder).await);
+                }
+            }
+            Action::EndOutage => self.around.has_outage.store(false, Ordering::Relaxed),
+            Action::Roll {
+                index,
+                new_name,
+                failover,
+            } => {
+                self.site.machines[index].options.failover = failover;
+                if new_name {
+                    self.successors.insert(index, Action::StartAnew(index));
+                }
+                self.site.terminate(index);
+            }
+        }
+    }
+
+    /// Plays the supervisor of a program that has exited.
+    fn on_exit(&mut self, name: &str) {
+        let mut machines = self.site.machines.iter();
+        if let Some(index) = machines.position(|it| it.name == name && it.node.is_some()) {
+            self.site.kill(index);
+            let restart = self
+                .successors
+                .remove(&index)
+                .unwrap_or(Action::Start(index));
+            self.restarts
+                .insert(index, (self.now() + RESTART_DELAY, restart));
+        }
+    }
+
+    /// Lets time pass, and does what is due in it.
+    async fn pass(&mut self, time: u64) {
+        let end = self.now() + time;
+        loop {
+            self.do_what_is_due().await;
+            if self.now() >= end {
+                return;
+            }
+            let actions = self.agenda.keys().map(|(at, _)| *at);
+            let restarts = self.restarts.values().map(|(at, _)| *at);
+            let next = actions
+                .chain(restarts)
+                .fold(end.min(self.next_tick), u64::min);
+            let pause = Duration::from_millis(next.saturating_sub(self.now()));
+            if let Ok(Some(name)) = timeout(pause, self.exits.recv()).await {
+                self.on_exit(&name);
+            }
+        }
+    }
+
+    async fn do_what_is_due(&mut self) {
+        let now = self.now();
+        while let Some(entry) = self.agenda.first_entry().filter(|it| it.key().0 <= now) {
+            let action = entry.remove();
+            self.act(action).await;
+            if self.agenda.is_empty() {
+                self.record(Fact::FaultsEnded);
+            }
+        }
+        let due: Vec<_> = self
+            .restarts
+            .extract_if(.., |_, (at, _)| *at <= now)
+            .collect();
+        for (_, (_, restart)) in due {
+            self.act(restart).await;
+        }
+        if self.next_tick <= now {
+            let tick = now / TICK;
+            self.next_tick = (tick + 1) * TICK;
+            if tick.is_multiple_of(self.ticks_per_reading()) {
+                self.publish(1, Kind::Good, 0).await;
+            }
+            self.site.collect_logs();
+            if (tick * TICK).is_multiple_of(PROBE_INTERVAL) {
+                self.site
+                    .probe((tick * TICK / PROBE_INTERVAL) as usize % self.site.machines.len());
+            }
+        }
+    }
+
+    /// Waits until the faults have ended and the site has been well for a while. Returns false if it does not recover.
+    async fn recover(&mut self, timeout: u64) -> bool {
+        while !self.agenda.is_empty() {
+            self.pass(TICK).await;
+        }
+        let since = self.now();
+        loop {
+            self.pass(PROBE_INTERVAL).await;
+            let (timeline, now) = (
+                Timeline::of(self.plan, &self.around.recorder.history()),
+                self.now(),
+            );
+            if timeline
+                .well_since()
+                .is_some_and(|well| well.max(since) + CALM <= now)
+            {
+                return true;
+            }
+            let is_dead = timeline
+                .stopped_since()
+                .is_some_and(|it| it.max(since) + GIVE_UP <= now);
+            if is_dead || since + timeout <= now {
+                return false;
+            }
+        }
+    }
+
+    async fn publish(&mut self, count: u64, kind: Kind, bytes: usize) {
+        if let Some(sensor) = &self.sensor {
+            let first = self.published + 1;
+            self.published += count;
+            sensor.publish(first..first + count, kind, bytes).await;
+        }
+    }
+
+    /// A call with `exactly_once` costs several round trips, so a distant broker gets fewer readings.
+    fn ticks_per_reading(&self) -> u64 {
+        match self.plan.has_keys() {
+            true => (12 * self.plan.longest_round_trip()).div_ceil(TICK),
+            false => 1,
+        }
+    }
+
+    fn schedule(&mut self, delay: u64, action: Action) {
+        self.scheduled += 1;
+        self.agenda
+            .insert((self.now() + delay, self.scheduled), action);
+    }
+
+    fn link(&self, index: usize) -> raft_over_mqtt::testing::Link {
+        self.site.cluster.link(&self.site.machines[index].name)
+    }
+
+    fn record(&self, fact: Fact) {
+        self.around.recorder.record(fact);
+    }
+
+    fn now(&self) -> u64 {
+        self.around.recorder.now()
+    }
+}
