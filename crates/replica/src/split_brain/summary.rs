@@ -106,3 +106,53 @@ impl SummaryCache {
         summary
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use protocol::state::Action;
+    use protocol::wire::Write;
+    use protocol::wire::command::{command, own_command};
+    use raft::{
+        ClientId, Durable, Entry, HardState, Index, NodeKey, Options, RequestNumber, Term, Time,
+    };
+
+    use super::*;
+
+    /// A log in which a user's write has raced with the end of the cluster.
+    fn log(is_write_first: bool) -> Vec<Entry> {
+        let write = Write::put("door", "open");
+        let write = command(ClientId(1), RequestNumber(1), None, None, write);
+        let end = Write::Own(vec![Action::put(RETIRED, "other")]);
+        let end = own_command(RequestNumber(1), end);
+        let commands = match is_write_first {
+            true => [write, end],
+            false => [end, write],
+        };
+        let entry = |(index, command)| Entry::new(Index(index), Term(1), Payload::Command(command));
+        (1..).zip(commands).map(entry).collect()
+    }
+
+    #[test]
+    fn a_write_before_the_end_cancels_it() {
+        let successor = |entries: &[Entry]| {
+            let mut store = Store::default();
+            for entry in entries {
+                store.apply(entry);
+            }
+            retired_for(&store)
+        };
+        assert_eq!(successor(&log(false)[..1]), Some("other".into()));
+        assert_eq!(successor(&log(true)), None);
+    }
+
+    #[test]
+    fn a_write_after_the_end_is_no_key_to_keep() {
+        for is_write_first in [false, true] {
+            let durable = Durable::of_log(HardState::new(Term(1), None), log(is_write_first));
+            let raft = Raft::new(NodeKey(1), Options::default(), 7, durable, Time(0));
+            let (cache, services) = (SummaryCache::default(), ServiceRecords::NONE);
+            let summary = cache.of_log(&raft, &services, || Some(Store::default()));
+            assert_eq!(summary.is_free_of_keys, !is_write_first);
+        }
+    }
+}
