@@ -26,14 +26,16 @@
 //! # Virtual time
 //!
 //! Under `#[tokio::test(start_paused = true)]`, which needs tokio's feature `test-util`, the cluster runs on virtual
-//! time. Minutes then pass in a fraction of a second, and a busy machine changes nothing. The nodes keep their default
+//! time. An idle minute then takes about a second, and a busy machine changes nothing. The nodes keep their default
 //! timeouts, and their random choices follow from the number in the environment variable `MQRAFT_SEED`, or from 1.
 //! tokio itself still varies the order of things that happen within one millisecond.
 //!
 //! Everything runs on the test's thread, over connections in memory. That has some limits:
 //!
 //! - Only this library's nodes and clients can reach the broker, and they can reach no other.
-//! - Use the nodes' handles on the test's thread only, because other threads see the real clock.
+//! - Pause the clock before you start the cluster.
+//! - Use the nodes' handles on the test's thread only. Other threads, including those of `spawn_blocking`, see the real
+//!   clock, so `is_leader` is false there and a request can hang.
 //! - Code that blocks the thread takes no virtual time, and neither do writes to the disk.
 //! - TLS, direct connections between nodes, and fence commands need real time.
 //!
@@ -243,7 +245,8 @@ impl TestCluster {
                 "waited {:?} for the consumer {name:?}: {self:#?}",
                 self.deadline()
             );
-            tokio::time::sleep(POLL_INTERVAL).await;
+            // Each read costs a round of messages, so a long wait asks less often.
+            tokio::time::sleep(POLL_INTERVAL.max(started.elapsed() / 20)).await;
         }
     }
 
@@ -258,6 +261,8 @@ impl TestCluster {
     }
 
     /// Returns the broker's URL, for your own MQTT clients. It stays the same when the broker restarts.
+    ///
+    /// On virtual time its port is not a real one, so pass it only to this library, as in `Mqtt::new(url)?.messaging()`.
     pub fn url(&self) -> &str {
         &self.shared_link.url
     }
@@ -286,7 +291,8 @@ impl TestCluster {
 
     /// Runs your program in a node's process, so that it ends at once when the node is [killed](Self::kill).
     ///
-    /// Tasks that the program spawns with [`tokio::spawn`] outlive the kill on virtual time.
+    /// As with [`tokio::spawn`], an error or a panic of the program fails the test only if you await the handle. On
+    /// virtual time, tasks that the program itself spawns outlive the kill.
     #[track_caller]
     pub fn spawn<F>(&self, name: &str, program: F) -> JoinHandle<F::Output>
     where
@@ -473,6 +479,11 @@ impl TestCluster {
     }
 
     async fn wait_for<T>(&self, what: &str, mut find: impl FnMut() -> Option<T>) -> T {
+        assert!(
+            self.simulation.is_some() || !is_clock_paused(),
+            "tokio's clock was paused after the cluster had started in real time: pause it first, with \
+             #[tokio::test(start_paused = true)]"
+        );
         let started = Instant::now();
         loop {
             if let Some(found) = find() {
@@ -508,7 +519,7 @@ impl fmt::Debug for TestCluster {
             };
             match &machine.process {
                 Some(it) => cluster.field(&machine.name, &format_args!("{cut}{:?}", it.node)),
-                None => cluster.field(&machine.name, &format_args!("{cut}killed")),
+                None => cluster.field(&machine.name, &format_args!("{cut}killed or never started")),
             };
         }
         cluster.finish()
@@ -533,7 +544,8 @@ impl Drop for Process {
 fn seed() -> u64 {
     let parse = |text: String| {
         text.parse()
-            .unwrap_or_else(|_| panic!("{SEED} must be a number, not {text:?}"))
+            .unwrap_or_else(|_| panic!("{SEED} must be a whole number from 0, not {text:?}"))
     };
-    std::env::var(SEED).map_or(1, parse)
+    let text = std::env::var(SEED).ok().filter(|it| !it.is_empty());
+    text.map_or(1, parse)
 }

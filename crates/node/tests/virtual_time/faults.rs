@@ -180,3 +180,11 @@ fn one_seed_gives_the_same_ids_and_times() {
     assert!(!first.is_empty());
     assert_eq!(first, run());
 }
+
+#[tokio::test]
+#[should_panic(expected = "pause it first")]
+async fn a_clock_that_is_paused_too_late_is_named() {
+    let cluster = TestCluster::new(["a"], |url, name| RaftNode::elect(url, name));
+    tokio::time::pause();
+    cluster.leader().await;
+}
