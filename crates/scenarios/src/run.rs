@@ -8,6 +8,7 @@ use raft_over_mqtt::kv::KeyRange;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::time::timeout;
 
+use crate::floor::longest_lease;
 use crate::history::{Fact, History, Phase, Recorder};
 use crate::plan::{Event, Plan};
 use crate::program::{COUNTERS, Surroundings};
@@ -26,7 +27,7 @@ pub(crate) const RESTART_DELAY: u64 = 500;
 /// The pause between two nodes of a rollout, as the manual advises it.
 const ROLLOUT_PAUSE: u64 = 15_000;
 
-/// How long a site must be well before the next event.
+/// How long a site must be well before the next event, at least.
 const CALM: u64 = 8_000;
 
 /// How long a site gets to recover between two events.
@@ -126,10 +127,11 @@ impl Run<'_> {
         }
     }
 
-    async fn stop(&mut self, is_well: bool) {
+    async fn stop(&mut self, mut is_well: bool) {
         self.sensor = None;
         if is_well && self.plan.consumer().is_some_and(|it| it.count.is_some()) {
-            self.pass(CALM).await;
+            // The last messages have yet to be committed.
+            is_well = self.recover(FINAL_RECOVERY).await;
             self.count().await;
         }
         self.begin(Phase::Stop, is_well);
@@ -332,7 +334,8 @@ impl Run<'_> {
         while !self.agenda.is_empty() {
             self.pass(TICK).await;
         }
-        let since = self.now();
+        // A fault may show only when the lease ends.
+        let (since, calm) = (self.now(), CALM.max(longest_lease(self.plan) + 2 * TICK));
         loop {
             self.pass(PROBE_INTERVAL).await;
             let (timeline, now) = (
@@ -341,7 +344,7 @@ impl Run<'_> {
             );
             if timeline
                 .well_since()
-                .is_some_and(|well| well.max(since) + CALM <= now)
+                .is_some_and(|well| well.max(since) + calm <= now)
             {
                 return true;
             }
