@@ -7,7 +7,7 @@
 //! 2. **A successor waits for the lease.** It cannot tell a dead leader from one that is cut off and still working. The
 //!    wait ends sooner if the leader returns with its disk, because it knows that its earlier process has ended.
 //! 3. **Nodes that know nothing of the past wait for the longest lease,** since any node may hold one. This applies to
-//!    the first start, to empty disks, and to nodes that were all away for so long that another could have begun to lead.
+//!    the first start, to empty disks, and to nodes that were all away for longer than that lease.
 //! 4. **Nodes that need a majority wait until it is back.** `replicas` needs one, and so do stored keys on three or
 //!    more nodes.
 

@@ -1,4 +1,4 @@
-//! What a run has shown from outside. The judges read nothing else.
+//! The observations of a run, as a user could make them. The judges read only these and the plan.
 
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard};

@@ -30,7 +30,7 @@ struct Span {
     faults_ended: u64,
     end: u64,
     lease: u64,
-    /// It hit a healthy site, and no other event followed before its own faults had ended and the site had its time.
+    /// Whether the phase began on a healthy site, and the next event did not overlap it.
     is_alone: bool,
 }
 

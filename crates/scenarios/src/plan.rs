@@ -1,4 +1,4 @@
-//! What a run does: the site, its program, and the events that hit it. A seed draws a plan, and a file can hold one.
+//! The plan of a run: its site, program and events. A plan is drawn from a seed, or read from a file.
 
 use fastrand::Rng;
 use serde::{Deserialize, Serialize};
@@ -32,7 +32,7 @@ pub(crate) struct Options {
     pub(crate) metrics: bool,
 }
 
-/// What every node runs.
+/// The work that every node runs.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Work {

@@ -19,7 +19,7 @@ pub(crate) const COUNTERS: &str = "count/";
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
 
-/// What the programs share with the run.
+/// The state that the programs share with the run.
 #[derive(Clone)]
 pub(crate) struct Surroundings {
     pub(crate) recorder: Recorder,

@@ -65,7 +65,7 @@ struct Run<'a> {
     agenda: BTreeMap<(u64, usize), Action>,
     restarts: BTreeMap<usize, (u64, Action)>,
     scheduled: usize,
-    /// What follows the exit of a machine that is being rolled.
+    /// For each machine in a rollout, the action that starts its successor once it has exited.
     successors: BTreeMap<usize, Action>,
     /// `None` while the broker is away, before a consumer has started, and for work that is no consumer.
     sensor: Option<Sensor>,

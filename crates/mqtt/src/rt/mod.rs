@@ -36,8 +36,8 @@ where
     runtime.spawn(future)
 }
 
-/// Like [`tokio::task::spawn_blocking`]. A simulation runs `work` on its own thread, so that the order of events does
-/// not depend on the system's scheduler.
+/// Like [`tokio::task::spawn_blocking`]. A simulation runs `work` on the test's thread, so that the order of events
+/// does not depend on the system's scheduler.
 #[track_caller]
 pub fn spawn_blocking<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,

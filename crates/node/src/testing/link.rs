@@ -20,8 +20,8 @@ const SHORTEST_SIMULATED: Duration = Duration::from_millis(2);
 
 /// The network path between one machine and the broker. [`TestCluster::link`](super::TestCluster::link) returns it.
 ///
-/// It carries all of the machine's connections, including those of its consumers, and keeps its settings when the node
-/// restarts.
+/// A link carries all of the machine's connections, including those of its consumers, and keeps its settings when the
+/// node restarts.
 #[derive(Clone, Debug)]
 pub struct Link {
     pub(super) url: String,
@@ -69,7 +69,7 @@ impl Link {
 
     /// Makes the open connections drop everything from now on, as when a router gets a new address.
     ///
-    /// Neither side is told, so both have to wait for a timeout. New connections work.
+    /// Neither end sees the connection close, so both wait for a timeout. New connections work.
     pub fn go_silent(&self) {
         self.state.send_modify(|it| it.silences += 1);
     }

@@ -1,4 +1,4 @@
-//! What the seventh release added: options of consumers, MQTT 5 properties, wills, fenced keys, `health` and `replicas`.
+//! The names added in d7ad6f4: options of consumers, MQTT 5 properties, wills, fenced keys, `health` and `replicas`.
 //! Like `released.rs`, this has to compile unchanged with every later version.
 
 use std::io;
