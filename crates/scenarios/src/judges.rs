@@ -1,19 +1,23 @@
 //! The six judges. They see only the plan and the history, and know nothing of the implementation.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod exact;
+mod never_two;
+mod progress;
+mod prompt;
+mod quiet_log;
+mod true_verdict;
+
+use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::floor::{allowance, floor, longest_lease, loose_bound};
+use crate::floor::longest_lease;
 use crate::history::{Fact, History, Phase};
 use crate::plan::{Event, Plan};
 use crate::timeline::Timeline;
 
 /// Work has "long been stopped" after this many milliseconds.
 const LONG: u64 = 30_000;
-
-/// A message that was published this shortly before an event may still have been on its way to the consumer.
-const IN_TRANSIT: u64 = 1_000;
 
 /// A violation.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -90,278 +94,6 @@ fn spans(plan: &Plan, history: &History) -> Vec<Span> {
 }
 
 impl Court<'_> {
-    /// No two nodes work at once.
-    fn never_two(&mut self) {
-        let mut working = BTreeMap::new();
-        for (at, fact) in &self.history.0 {
-            match fact {
-                Fact::Begun(node) => drop(working.insert(node, *at)),
-                Fact::Ended(node) => {
-                    let since = working.remove(node).unwrap_or(*at);
-                    // Things that happen in one millisecond have no order.
-                    if let Some((other, begun)) =
-                        working.iter().find(|(_, begun)| since.max(**begun) < *at)
-                    {
-                        let time = at - since.max(*begun);
-                        let cause = if self.has_unequal_options() {
-                            "unequal-options"
-                        } else {
-                            "equal-options"
-                        };
-                        self.find(
-                            &["never-two", cause],
-                            format!("{node} and {other} both worked for {time} ms until {at}"),
-                        );
-                    }
-                }
-                _ => {}
-            }
-        }
-    }
-
-    /// No message is lost or reordered unless the product reports it, and an exact count is exact.
-    fn exact(&mut self) {
-        let (mut handled, mut dead) = (BTreeSet::new(), BTreeSet::new());
-        let (mut published, mut counted, mut has_report) = (BTreeSet::new(), None, false);
-        for (at, fact) in &self.history.0 {
-            match fact {
-                Fact::Published(number) => drop(published.insert(*number)),
-                Fact::DeadLetter(number) => drop(dead.insert(*number)),
-                Fact::Health { lost, .. } => has_report |= *lost > 0,
-                Fact::Counted(sum) => counted = Some(*sum),
-                Fact::Handled(numbers) => {
-                    for number in numbers {
-                        if handled.insert(*number) && handled.last() != Some(number) {
-                            self.find(
-                                &["exact", "reordered"],
-                                format!(
-                                    "message {number} was first handled at {at}, after a later one"
-                                ),
-                            );
-                        }
-                    }
-                }
-                _ => {}
-            }
-        }
-        // The manual says that a broker without persistence loses messages, and that the consumer may not notice.
-        let is_wiped = |event| {
-            matches!(
-                event,
-                Event::BrokerAway {
-                    keeps_data: false,
-                    ..
-                }
-            )
-        };
-        if has_report || self.plan.events().any(is_wiped) {
-            return;
-        }
-        let is_accounted = |it: &u64| {
-            handled.contains(it) || dead.contains(it) || self.timeline.waiting.contains_key(it)
-        };
-        if let Some(lost) = published.iter().find(|it| !is_accounted(it)) {
-            self.find(
-                &["exact", "lost"],
-                format!("message {lost} was lost without a report"),
-            );
-        }
-        // A message that was given up may have been counted by a call that then timed out.
-        let range = handled.difference(&dead).count() as u64..=handled.len() as u64;
-        if let Some(sum) = counted.filter(|sum| !range.contains(sum) && !self.loses_disks()) {
-            self.find(
-                &["exact", "count"],
-                format!("counted {sum} of {range:?} messages"),
-            );
-        }
-    }
-
-    /// Work resumes within its floor, a second and ten round trips.
-    fn prompt(&mut self) {
-        let mut late = Vec::new();
-        for gap in &self.timeline.gaps {
-            let Some(span) = self
-                .spans
-                .iter()
-                .rfind(|it| it.start < gap.end.min(gap.start + IN_TRANSIT))
-            else {
-                continue;
-            };
-            let (kind, floor) = match span.phase {
-                Phase::Start => ("start".to_owned(), Some(longest_lease(self.plan))),
-                // Work that had resumed stops again when the machines return.
-                Phase::Event(event)
-                    if span.start + IN_TRANSIT < span.faults_ended
-                        && span.faults_ended <= gap.start
-                        && event.target().is_some() =>
-                {
-                    (
-                        format!("return-after-{}", event.kind(self.plan.round_trips.len())),
-                        Some(0),
-                    )
-                }
-                Phase::Event(event) => (
-                    event.kind(self.plan.round_trips.len()),
-                    floor(self.plan, event, span.lease),
-                ),
-                Phase::Stop => continue,
-            };
-            if span.phase != Phase::Start && self.may_need_operator() {
-                continue;
-            }
-            if span.is_alone {
-                if let Some(floor) =
-                    floor.filter(|it| gap.end - gap.start > it + allowance(self.plan))
-                {
-                    late.push((
-                        kind,
-                        format!(
-                            "no work from {} for {} ms, where the floor is {floor}",
-                            gap.start,
-                            gap.end - gap.start
-                        ),
-                    ));
-                }
-            } else if !self.has_failing_handler() {
-                let last = self
-                    .spans
-                    .iter()
-                    .rfind(|it| it.start < gap.end)
-                    .unwrap_or(span);
-                let (time, bound) = (
-                    gap.end.saturating_sub(gap.start.max(last.faults_ended)),
-                    loose_bound(self.plan),
-                );
-                if time > bound {
-                    late.push(("overlapping".to_owned(), format!("no work until {}, {time} ms after the faults, where the bound is {bound}", gap.end)));
-                }
-            }
-        }
-        for (kind, detail) in late {
-            self.find(&["prompt", self.work(), &kind], detail);
-        }
-    }
-
-    /// Once the faults have ended, some node works and every backlog drains.
-    fn progress(&mut self) {
-        if self.timeline.is_working() || self.may_need_operator() {
-            return;
-        }
-        let since = self.timeline.stopped_since().unwrap_or_default();
-        let facts = self.history.0.iter().rev();
-        let error = facts
-            .take_while(|(at, _)| *at >= since)
-            .find_map(|(_, fact)| match fact {
-                Fact::Exited { error, .. } => Some(error.as_str()),
-                _ => None,
-            });
-        let symptom = match error {
-            Some(error) => gist(error),
-            None if since + LONG < self.timeline.end => "stopped".to_owned(),
-            None => "behind".to_owned(),
-        };
-        let detail = format!(
-            "no progress since {since}, and {} messages wait: {}",
-            self.timeline.waiting.len(),
-            error.unwrap_or("no error")
-        );
-        self.find(&["progress", self.work(), &symptom], detail);
-    }
-
-    /// The verdict is not ok while work has long been stopped, and becomes ok once all is well.
-    fn true_verdict(&mut self) {
-        let mut last = None;
-        let end = self.timeline.end;
-        for (at, fact) in self.history.0.iter().take_while(|(at, _)| *at < end) {
-            let Fact::Health {
-                node,
-                is_ok,
-                is_node_ok,
-                verdict,
-                ..
-            } = fact
-            else {
-                continue;
-            };
-            last = Some((*is_ok, verdict));
-            let is_stopped = self
-                .timeline
-                .gaps
-                .iter()
-                .any(|gap| gap.start + LONG <= *at && *at < gap.end);
-            if *is_ok && is_stopped {
-                self.find(
-                    &["true-verdict", self.work(), "ok-while-stopped"],
-                    format!("{node} says ok at {at}"),
-                );
-            }
-            let is_calm = |span: &Span| {
-                span.is_alone
-                    && matches!(
-                        span.phase,
-                        Phase::Start | Phase::Event(Event::Backlog { .. })
-                    )
-            };
-            if !is_node_ok
-                && self
-                    .spans
-                    .iter()
-                    .rfind(|it| it.start <= *at)
-                    .is_some_and(is_calm)
-                && self.timeline.is_working()
-            {
-                self.find(
-                    &["true-verdict", self.work(), "unfit-without-fault"],
-                    format!("{node} says that it is not ok at {at}: {verdict}"),
-                );
-            }
-        }
-        if let Some((false, verdict)) = last
-            && self.timeline.is_working()
-            && !self.may_need_operator()
-        {
-            self.find(
-                &["true-verdict", "never-ok", &gist(verdict)],
-                format!("all is well, but the verdict is: {verdict}"),
-            );
-        }
-    }
-
-    /// A start, an orderly stop and a rollout log no warning.
-    fn quiet_log(&mut self) {
-        for (at, fact) in &self.history.0 {
-            let Fact::Log {
-                node,
-                is_warning: true,
-                message,
-            } = fact
-            else {
-                continue;
-            };
-            let phase = match self
-                .spans
-                .iter()
-                .rfind(|it| it.start <= *at)
-                .filter(|it| it.is_alone)
-                .map(|it| it.phase)
-            {
-                Some(Phase::Start) => "start",
-                Some(Phase::Stop) => "stop",
-                // A warning is due if the rollout changes the options, or loses stored keys.
-                Some(Phase::Event(Event::Rollout { .. }))
-                    if !self.has_unequal_options() && !self.may_need_operator() =>
-                {
-                    "rollout"
-                }
-                _ => continue,
-            };
-            self.find(
-                &["quiet-log", phase, &gist(message)],
-                format!("{node} warns at {at}: {message}"),
-            );
-        }
-    }
-
     /// The manual says that nodes with keys wait for an operator if a majority of their disks is gone.
     fn may_need_operator(&self) -> bool {
         self.plan.has_keys() && !self.plan.options.ephemeral && self.loses_disks()

@@ -3,6 +3,7 @@
 //! A seed draws a [`plan`], [`run`] carries it out on a `TestCluster`, and the [`judges`] read its [`history`].
 //! `docs/internals/scenarios.md` explains how to use the results.
 
+mod draw;
 mod floor;
 mod history;
 mod isolation;

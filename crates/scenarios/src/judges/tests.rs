@@ -1,6 +1,7 @@
 //! Each judge accepts a sound history, and rejects it once one fact is changed.
 
 use super::*;
+use crate::floor::floor;
 use crate::plan::{Consumer, Count, Options, Step, Target, Work};
 
 const POWER_CUT: Event = Event::PowerCut {

@@ -1,0 +1,31 @@
+//! Once the faults have ended, some node works and every backlog drains.
+
+use super::{Court, LONG, gist};
+use crate::history::Fact;
+
+impl Court<'_> {
+    pub(super) fn progress(&mut self) {
+        if self.timeline.is_working() || self.may_need_operator() {
+            return;
+        }
+        let since = self.timeline.stopped_since().unwrap_or_default();
+        let facts = self.history.0.iter().rev();
+        let error = facts
+            .take_while(|(at, _)| *at >= since)
+            .find_map(|(_, fact)| match fact {
+                Fact::Exited { error, .. } => Some(error.as_str()),
+                _ => None,
+            });
+        let symptom = match error {
+            Some(error) => gist(error),
+            None if since + LONG < self.timeline.end => "stopped".to_owned(),
+            None => "behind".to_owned(),
+        };
+        let detail = format!(
+            "no progress since {since}, and {} messages wait: {}",
+            self.timeline.waiting.len(),
+            error.unwrap_or("no error")
+        );
+        self.find(&["progress", self.work(), &symptom], detail);
+    }
+}
