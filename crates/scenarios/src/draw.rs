@@ -24,10 +24,9 @@ impl Plan {
         };
         let round_trips = (0..nodes).map(|_| round_trip()).collect();
         let options = Options {
-            failover: draw_failover(rng),
+            failover: one_in(rng, 3).then(|| pick(rng, &[10_000, 30_000, 30_000])),
             replicas: nodes >= 3 && one_in(rng, 5),
-            // A single node without a disk forgets everything at each restart.
-            ephemeral: one_in(rng, 5) && nodes >= 2,
+            ephemeral: one_in(rng, 5),
             metrics: rng.bool(),
         };
         let work = match rng.bool() {
@@ -36,29 +35,52 @@ impl Plan {
             },
             false => Work::Consume(Consumer::draw(rng)),
         };
-        let step = |index| Step {
-            event: Event::draw(rng, nodes, work, options),
-            after: (index > 0 && one_in(rng, 2)).then(|| pick(rng, &[0, 300, 2_000, 8_000])),
-        };
-        let count = 1 + seed as usize % 3;
-        Plan {
+        let mut plan = Plan {
             seed,
             round_trips,
             options,
             work,
-            steps: (0..count).map(step).collect(),
-        }
+            steps: Vec::new(),
+        };
+        plan.steps = draw_steps(rng, &plan, 1 + seed as usize % 3);
+        plan
     }
 }
 
-fn draw_failover(rng: &mut Rng) -> Option<u64> {
-    one_in(rng, 4).then(|| pick(rng, &[10_000, 30_000]))
+fn draw_steps(rng: &mut Rng, plan: &Plan, count: usize) -> Vec<Step> {
+    // Independent draws seldom put a fault into a rollout or a backlog, so some plans are built around one.
+    let routine = (count > 1 && one_in(rng, 3)).then(|| rng.usize(..count));
+    // A network that fails tends to fail again, and only its faults leave a node running that the others cannot hear.
+    let has_bad_network = routine.is_some() && rng.bool();
+    let step = |index| {
+        let event = match plan.consumer() {
+            Some(consumer) if routine == Some(index) && rng.bool() => {
+                Event::draw_backlog(rng, consumer)
+            }
+            _ if routine == Some(index) => Event::draw_rollout(rng, plan.options),
+            _ if has_bad_network => Event::draw_for_network(rng, plan),
+            _ => Event::draw(rng, plan),
+        };
+        let overlaps = index > 0 && (routine.is_some() || one_in(rng, 3));
+        let after = overlaps.then(|| pick(rng, &[0, 300, 2_000, 8_000]));
+        Step { event, after }
+    };
+    (0..count).map(step).collect()
+}
+
+fn draw_target(rng: &mut Rng, plan: &Plan) -> Target {
+    use Target::{All, Leader, Standby, Standbys};
+    match plan.round_trips.len() {
+        1 => Leader,
+        2 => pick(rng, &[Leader, Leader, Standby, All]),
+        _ => pick(rng, &[Leader, Leader, Standby, Standbys, All]),
+    }
 }
 
 impl Consumer {
     fn draw(rng: &mut Rng) -> Consumer {
         let counts = [Count::Total, Count::PerDevice, Count::WithStates];
-        Consumer {
+        let mut consumer = Consumer {
             batch: rng.bool().then(|| pick(rng, &[10, 100, 100])),
             count: one_in(rng, 3).then(|| pick(rng, &counts)),
             timeout: one_in(rng, 4).then(|| pick(rng, &[2_000, 20_000])),
@@ -67,47 +89,63 @@ impl Consumer {
             availability: one_in(rng, 4),
             mqtt_311: one_in(rng, 4),
             call: pick(rng, &[0, 0, 5, 200]),
-        }
+            properties: one_in(rng, 3),
+            ignores_letters: one_in(rng, 5),
+        };
+        consumer.properties &= !consumer.mqtt_311;
+        // An exact count can be checked only against the dead letters.
+        consumer.ignores_letters &= consumer.attempts.is_some() && consumer.count.is_none();
+        consumer
     }
 }
 
 impl Event {
-    fn draw(rng: &mut Rng, nodes: usize, work: Work, options: Options) -> Event {
-        if let Work::Consume(consumer) = work
+    fn draw(rng: &mut Rng, plan: &Plan) -> Event {
+        if let Some(consumer) = plan.consumer()
             && rng.bool()
         {
             return Event::draw_for_consumer(rng, consumer);
         }
-        use Target::{All, Leader, Standby, Standbys};
-        let target = match nodes {
-            1 => Leader,
-            2 => pick(rng, &[Leader, Leader, Standby, All]),
-            _ => pick(rng, &[Leader, Leader, Standby, Standbys, All]),
-        };
+        let target = draw_target(rng, plan);
         let down = pick(rng, &[100, 100, 3_000, 20_000]);
-        match rng.u32(..10) {
+        match rng.u32(..11) {
             0 | 1 => Event::Crash { target, down },
             2 => Event::PowerCut {
                 target,
                 down: 20_000,
             },
             3 => Event::Replace { target, down },
-            4 => Event::Reset { target },
-            5 => Event::Silence { target },
-            6 => Event::Stall {
-                target,
-                time: pick(rng, &[500, 2_000, 20_000]),
-            },
-            7 => Event::BrokerAway {
+            4 | 5 => Event::draw_rollout(rng, plan.options),
+            _ => Event::draw_for_network(rng, plan),
+        }
+    }
+
+    fn draw_for_network(rng: &mut Rng, plan: &Plan) -> Event {
+        let target = draw_target(rng, plan);
+        match rng.u32(..5) {
+            0 => Event::Reset { target },
+            1 => Event::Silence { target },
+            2 => Event::BrokerAway {
                 time: pick(rng, &[100, 1_000, 5_000, 30_000]),
                 keeps_data: rng.bool(),
             },
-            _ => Event::Rollout {
-                new_names: rng.bool(),
-                failover: match rng.bool() {
-                    true => pick(rng, &[None, None, Some(10_000), Some(30_000)]),
-                    false => options.failover,
-                },
+            _ => Event::Stall {
+                target,
+                time: pick(rng, &[500, 2_000, 10_000, 20_000, 20_000]),
+            },
+        }
+    }
+
+    fn draw_rollout(rng: &mut Rng, options: Options) -> Event {
+        // The manual forbids a further process with `replicas`.
+        let surges = rng.bool() && !options.replicas;
+        Event::Rollout {
+            new_names: rng.bool() || surges,
+            surges,
+            failover: match options.failover {
+                same if one_in(rng, 3) => same,
+                None => pick(rng, &[None, Some(10_000), Some(30_000)]),
+                Some(_) => pick(rng, &[None, None, None, Some(10_000)]),
             },
         }
     }
@@ -121,14 +159,17 @@ impl Event {
             2 => Event::Outage {
                 time: pick(rng, &[1_000, 10_000]),
             },
-            3 => Event::Backlog {
-                messages: 3,
-                bytes: 300_000,
-            },
-            _ => Event::Backlog {
-                messages: 120,
-                bytes: 20,
-            },
+            _ => Event::draw_backlog(rng, consumer),
+        }
+    }
+
+    fn draw_backlog(rng: &mut Rng, consumer: Consumer) -> Event {
+        let (messages, bytes) = pick(rng, &[(3, 300_000), (120, 20), (120, 20)]);
+        Event::Backlog {
+            messages,
+            bytes,
+            // With MQTT 3.1.1 a consumer cannot know that a message expires.
+            expiry_seconds: (one_in(rng, 5) && !consumer.mqtt_311).then_some(2),
         }
     }
 }

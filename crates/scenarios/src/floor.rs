@@ -41,7 +41,7 @@ pub(crate) fn floor(plan: &Plan, event: Event, lease: u64) -> Option<u64> {
     let (target, away, remembers) = match event {
         Event::Poison { .. } | Event::Outage { .. } => return None,
         Event::Reset { .. } | Event::Backlog { .. } => return Some(0),
-        Event::Rollout { .. } if nodes > 1 => return Some(0),
+        Event::Rollout { surges, .. } if surges || nodes > 1 => return Some(0),
         Event::Rollout { new_names, .. } => (Target::All, RESTART_DELAY, has_disks && !new_names),
         Event::Crash { target, down } => (target, down, has_disks),
         Event::PowerCut { target, down } | Event::Replace { target, down } => (target, down, false),

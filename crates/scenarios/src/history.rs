@@ -1,6 +1,7 @@
 //! The observations of a run, as a user could make them. The judges read only these and the plan.
 
 use std::fmt;
+use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use tokio::time::Instant;
@@ -21,14 +22,27 @@ pub(crate) enum Fact {
     FaultsEnded,
     /// Something that the run did to a machine or the broker.
     Action(String),
+    /// A node has been started with this failover time.
+    Started {
+        node: String,
+        failover: Option<u64>,
+    },
     /// A node has begun its work, or a call of its handler.
     Begun(String),
     Ended(String),
     /// The broker has accepted this message.
     Published(u64),
+    /// These messages have reached their expiry, and need no longer be handled.
+    Expired(Range<u64>),
+    /// A handler has been called with these messages.
+    Received(Vec<u64>),
     /// A handler has succeeded with these messages.
     Handled(Vec<u64>),
-    DeadLetter(u64),
+    /// A subscriber has received this message as a dead letter, with or without its user property.
+    DeadLetter {
+        number: u64,
+        has_property: bool,
+    },
     /// A node's program has ended with this error.
     Exited {
         node: String,

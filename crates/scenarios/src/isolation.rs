@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::judges::{Finding, judge};
+use crate::judges::{CLEAR, Finding, judge};
 use crate::plan::Plan;
 
 /// The real time after which a run counts as hung.
@@ -25,8 +25,8 @@ pub(crate) struct Outcome {
 }
 
 impl Outcome {
-    pub(crate) fn has(&self, signature: &str) -> bool {
-        self.findings.iter().any(|it| it.signature == signature)
+    pub(crate) fn finding(&self, signature: &str) -> Option<&Finding> {
+        self.findings.iter().find(|it| it.signature == signature)
     }
 
     pub(crate) fn fingerprint(&self) -> u64 {
@@ -61,6 +61,7 @@ pub(crate) fn attempt(plan: &Plan) -> io::Result<Outcome> {
     let finding = Finding {
         signature: "crashed".to_owned(),
         detail: format!("{}: {errors}", output.status),
+        margin: CLEAR,
     };
     Ok(Outcome {
         findings: vec![finding],

@@ -19,12 +19,17 @@ use crate::timeline::Timeline;
 /// Work has "long been stopped" after this many milliseconds.
 const LONG: u64 = 30_000;
 
+/// A violation by this many milliseconds does not depend on small changes of timing.
+pub(crate) const CLEAR: u64 = 1_500;
+
 /// A violation.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct Finding {
-    /// The judge and the circumstances, such as `prompt.lead.crash-leader`. Known failures are matched by this.
+    /// The judge and the circumstances, such as `prompt.lead.leader-down`. Known failures are matched by this.
     pub(crate) signature: String,
     pub(crate) detail: String,
+    /// By how many milliseconds a time was exceeded, up to `CLEAR`. A violation without a time has `CLEAR`.
+    pub(crate) margin: u64,
 }
 
 /// A phase of the run, with the times at which it began, its faults ended and the next phase began.
@@ -38,13 +43,24 @@ struct Span {
     is_alone: bool,
 }
 
+impl Span {
+    /// Returns whether no fault is at work.
+    fn is_calm(&self) -> bool {
+        self.is_alone
+            && matches!(
+                self.phase,
+                Phase::Start | Phase::Event(Event::Backlog { .. })
+            )
+    }
+}
+
 struct Court<'a> {
     plan: &'a Plan,
     history: &'a History,
     timeline: Timeline,
     spans: Vec<Span>,
-    /// The first finding of each signature.
-    findings: BTreeMap<String, String>,
+    /// The clearest finding of each signature.
+    findings: BTreeMap<String, Finding>,
 }
 
 pub(crate) fn judge(plan: &Plan, history: &History) -> Vec<Finding> {
@@ -61,10 +77,7 @@ pub(crate) fn judge(plan: &Plan, history: &History) -> Vec<Finding> {
     court.progress();
     court.true_verdict();
     court.quiet_log();
-    let findings = court.findings.into_iter();
-    findings
-        .map(|(signature, detail)| Finding { signature, detail })
-        .collect()
+    court.findings.into_values().collect()
 }
 
 fn spans(plan: &Plan, history: &History) -> Vec<Span> {
@@ -94,6 +107,11 @@ fn spans(plan: &Plan, history: &History) -> Vec<Span> {
 }
 
 impl Court<'_> {
+    /// Returns the phase that the run was in at this time.
+    fn span_at(&self, at: u64) -> Option<&Span> {
+        self.spans.iter().rfind(|it| it.start <= at)
+    }
+
     /// The manual says that nodes with keys wait for an operator if a majority of their disks is gone.
     fn may_need_operator(&self) -> bool {
         self.plan.has_keys() && !self.plan.options.ephemeral && self.loses_disks()
@@ -101,16 +119,13 @@ impl Court<'_> {
 
     /// Whether the plan can take away a majority of the disks at once.
     fn loses_disks(&self) -> bool {
-        let (nodes, overlaps) = (
-            self.plan.round_trips.len(),
-            self.plan.steps.iter().any(|it| it.after.is_some()),
-        );
+        let (nodes, overlaps) = (self.plan.round_trips.len(), self.plan.has_overlap());
         let is_ephemeral = self.plan.options.ephemeral;
         self.plan.events().any(|event| match event {
             Event::Replace { target, .. } => overlaps || 2 * target.count(nodes) >= nodes,
-            Event::Rollout { new_names, .. } => {
-                (new_names || is_ephemeral) && (overlaps || nodes == 1)
-            }
+            Event::Rollout {
+                new_names, surges, ..
+            } => (new_names || is_ephemeral) && (overlaps || nodes == 1 && !surges),
             Event::Crash { .. }
             | Event::PowerCut { .. }
             | Event::Poison { .. }
@@ -139,7 +154,26 @@ impl Court<'_> {
     }
 
     fn find(&mut self, signature: &[&str], detail: String) {
-        self.findings.entry(signature.join(".")).or_insert(detail);
+        self.find_by(CLEAR, signature, detail);
+    }
+
+    /// Like `find`, for a time that was exceeded by `margin`.
+    fn find_by(&mut self, margin: u64, signature: &[&str], detail: String) {
+        let (signature, margin) = (signature.join("."), margin.min(CLEAR));
+        if self
+            .findings
+            .get(&signature)
+            .is_none_or(|it| it.margin < margin)
+        {
+            self.findings.insert(
+                signature.clone(),
+                Finding {
+                    signature,
+                    detail,
+                    margin,
+                },
+            );
+        }
     }
 }
 

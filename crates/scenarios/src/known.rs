@@ -1,20 +1,21 @@
 //! The known failures: findings whose cause is in the product and has not been fixed yet.
 //!
-//! Each is a file in the folder `known`, named after its signature.
+//! Each cause is a file in the folder `known`, with a plan for each signature that it explains.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 
 use crate::plan::Plan;
 
-#[derive(Serialize, Deserialize)]
+#[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Known {
     pub(crate) cause: String,
-    pub(crate) plan: Plan,
+    /// The plans by the signature with which they fail.
+    pub(crate) plans: BTreeMap<String, Plan>,
 }
 
 impl Known {
@@ -22,29 +23,35 @@ impl Known {
         let read = || Ok(serde_json::from_slice(&std::fs::read(path)?)?);
         read().map_err(|error: io::Error| io::Error::other(format!("{}: {error}", path.display())))
     }
+}
 
-    /// Returns the contents of the file.
-    pub(crate) fn to_json(&self) -> String {
-        let json = |value: serde_json::Result<String>| value.expect("a plan is plain data");
-        let (cause, plan) = (
-            json(serde_json::to_string(&self.cause)),
-            json(serde_json::to_string(&self.plan)),
-        );
-        format!("{{\n  \"cause\": {cause},\n  \"plan\": {plan}\n}}\n")
+/// The known failures by the names of their files.
+pub(crate) struct List(pub(crate) BTreeMap<String, Known>);
+
+impl List {
+    pub(crate) fn read(folder: &Path) -> io::Result<List> {
+        let mut list = BTreeMap::new();
+        for entry in std::fs::read_dir(folder)? {
+            let path = entry?.path();
+            if let Some(name) = path.file_name().and_then(|it| it.to_str())
+                && name.ends_with(".json")
+            {
+                list.insert(name.to_owned(), Known::read(&path)?);
+            }
+        }
+        Ok(List(list))
+    }
+
+    pub(crate) fn explains(&self, signature: &str) -> bool {
+        self.0.values().any(|it| it.plans.contains_key(signature))
     }
 }
 
-/// Returns the known failures by their signature.
-pub(crate) fn read_all(folder: &Path) -> io::Result<BTreeMap<String, Known>> {
-    let mut known = BTreeMap::new();
-    for entry in std::fs::read_dir(folder)? {
-        let path = entry?.path();
-        let name = path
-            .file_name()
-            .and_then(|it| it.to_str()?.strip_suffix(".json"));
-        if let Some(signature) = name {
-            known.insert(signature.to_owned(), Known::read(&path)?);
-        }
-    }
-    Ok(known)
+/// Writes the file for a new finding, whose cause has yet to be filled in.
+pub(crate) fn write_draft(folder: &Path, signature: &str, plan: &Plan) -> io::Result<()> {
+    let plan = serde_json::to_string(plan)?;
+    let json =
+        format!("{{\n  \"cause\": \"\",\n  \"plans\": {{\n    \"{signature}\": {plan}\n  }}\n}}\n");
+    std::fs::create_dir_all(folder)?;
+    std::fs::write(folder.join(format!("{signature}.json")), json)
 }

@@ -64,6 +64,12 @@ pub(crate) struct Consumer {
     /// How long each call of the handler takes.
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) call: u64,
+    /// Whether the devices publish with a user property.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) properties: bool,
+    /// Whether nobody subscribes to the dead-letter topic.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) ignores_letters: bool,
 }
 
 /// The keys of an exact count.
@@ -129,15 +135,21 @@ pub(crate) enum Event {
         time: u64,
         keeps_data: bool,
     },
-    /// One node after the other is stopped, and replaced by one with this failover time.
+    /// One node after the other is replaced by one with this failover time.
     Rollout {
         new_names: bool,
+        /// Whether each new node starts before the old one is stopped. It then always has a new name.
+        #[serde(default, skip_serializing_if = "is_default")]
+        surges: bool,
         failover: Option<u64>,
     },
     /// This many messages of this size arrive at once.
     Backlog {
         messages: u64,
         bytes: usize,
+        /// The messages expire after this many seconds.
+        #[serde(default, skip_serializing_if = "is_default")]
+        expiry_seconds: Option<u32>,
     },
     /// One message arrives on which every handler fails, or its process crashes.
     Poison {
@@ -173,6 +185,10 @@ impl Plan {
         self.round_trips.iter().copied().fold(1, u64::max)
     }
 
+    pub(crate) fn has_overlap(&self) -> bool {
+        self.steps.iter().any(|it| it.after.is_some())
+    }
+
     pub(crate) fn has_poison(&self) -> bool {
         self.events().any(|it| matches!(it, Event::Poison { .. }))
     }
@@ -183,6 +199,18 @@ impl Plan {
 }
 
 impl Event {
+    /// Whether machines go for good, and others come under new names.
+    pub(crate) fn changes_names(self) -> bool {
+        matches!(
+            self,
+            Event::Replace { .. }
+                | Event::Rollout {
+                    new_names: true,
+                    ..
+                }
+        )
+    }
+
     pub(crate) fn target(self) -> Option<Target> {
         match self {
             Event::Crash { target, .. }
@@ -192,29 +220,6 @@ impl Event {
             | Event::Silence { target }
             | Event::Stall { target, .. } => Some(target),
             _ => None,
-        }
-    }
-
-    /// Names the kind of event, for the signature of a finding.
-    pub(crate) fn kind(self, nodes: usize) -> String {
-        let kind = match self {
-            Event::Crash { .. } => "crash",
-            Event::PowerCut { .. } => "power-cut",
-            Event::Replace { .. } => "replace",
-            Event::Reset { .. } => "reset",
-            Event::Silence { .. } => "silence",
-            Event::Stall { .. } => "stall",
-            Event::BrokerAway { .. } => "broker-away",
-            Event::Rollout { .. } if nodes == 1 => "rollout-alone",
-            Event::Rollout { .. } => "rollout",
-            Event::Backlog { .. } => "backlog",
-            Event::Poison { .. } => "poison",
-            Event::Outage { .. } => "outage",
-        };
-        match self.target() {
-            Some(_) if nodes == 1 => format!("{kind}-all"),
-            Some(target) => format!("{kind}-{target:?}").to_lowercase(),
-            None => kind.to_owned(),
         }
     }
 }

@@ -95,8 +95,11 @@ async fn handle(
     let _working = around.recorder.working(&name);
     let readings: Vec<Reading> = batch
         .iter()
+        .filter(|it| it.properties.expiry_seconds != Some(0))
         .filter_map(|it| Reading::parse(&it.text()))
         .collect();
+    let numbers: Vec<u64> = readings.iter().map(|it| it.number).collect();
+    around.recorder.record(Fact::Received(numbers.clone()));
     if consumer.call > 0 {
         sleep(Duration::from_millis(consumer.call)).await;
     }
@@ -113,7 +116,6 @@ async fn handle(
     if let Some(keys) = consumer.count {
         count(&readings, keys, &out).await?;
     }
-    let numbers = readings.iter().map(|it| it.number).collect();
     around.recorder.record(Fact::Handled(numbers));
     Ok(())
 }

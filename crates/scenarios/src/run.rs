@@ -1,10 +1,12 @@
 //! Carries a plan out on virtual time, and records its history.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use raft_over_mqtt::kv::KeyRange;
+use raft_over_mqtt::testing::Link;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::time::timeout;
 
@@ -40,20 +42,26 @@ const FINAL_RECOVERY: u64 = 720_000;
 const GIVE_UP: u64 = 180_000;
 
 /// Something that is scheduled to happen.
-#[derive(Clone, Copy)]
 enum Action {
     Start(usize),
     /// Starts a machine under a new name.
     StartAnew(usize),
-    Resume(usize),
+    Resume(Link),
     StartBroker,
     EndOutage,
+    Expire(Range<u64>),
     /// Stops one machine of a rollout. Its successor starts when it has exited.
     Roll {
         index: usize,
         new_name: bool,
         failover: Option<u64>,
     },
+    /// Starts the successor of one machine of a rollout, which is stopped after a pause.
+    Surge {
+        index: usize,
+        failover: Option<u64>,
+    },
+    Retire(usize),
 }
 
 struct Run<'a> {
@@ -118,13 +126,17 @@ impl Run<'_> {
             self.site.start(index).await;
         }
         self.record(Fact::FaultsEnded);
-        if self.plan.consumer().is_some() {
-            let sensor =
-                Sensor::connect(self.site.cluster.url(), self.around.recorder.clone()).await;
+        if let Some(sensor) = self.connect_sensor().await {
             sensor.retain_setting().await;
             self.site.cluster.wait_for_consumer("meter").await;
             self.sensor = Some(sensor);
         }
+    }
+
+    /// Returns `None` for work that is no consumer.
+    async fn connect_sensor(&self) -> Option<Sensor> {
+        let (consumer, recorder) = (self.plan.consumer()?, self.around.recorder.clone());
+        Some(Sensor::connect(self.site.cluster.url(), consumer, recorder).await)
     }
 
     async fn stop(&mut self, mut is_well: bool) {
@@ -194,7 +206,7 @@ impl Run<'_> {
             Event::Stall { target, time } => {
                 for index in self.site.choose(target) {
                     self.link(index).stall();
-                    self.schedule(time, Action::Resume(index));
+                    self.schedule(time, Action::Resume(self.link(index)));
                 }
             }
             Event::BrokerAway { time, keeps_data } => {
@@ -207,20 +219,37 @@ impl Run<'_> {
             }
             Event::Rollout {
                 new_names,
+                surges,
                 failover,
             } => {
-                for index in 0..self.site.machines.len() {
-                    let roll = Action::Roll {
-                        index,
-                        new_name: new_names,
-                        failover,
+                for index in 0..self.plan.round_trips.len() {
+                    let action = match surges {
+                        true => Action::Surge { index, failover },
+                        false => Action::Roll {
+                            index,
+                            new_name: new_names,
+                            failover,
+                        },
                     };
-                    self.schedule(index as u64 * ROLLOUT_PAUSE, roll);
+                    self.schedule(index as u64 * ROLLOUT_PAUSE, action);
                 }
             }
-            Event::Backlog { messages, bytes } => self.publish(messages, Kind::Good, bytes).await,
-            Event::Poison { crashes: true } => self.publish(1, Kind::Crashes, 0).await,
-            Event::Poison { crashes: false } => self.publish(1, Kind::Fails, 0).await,
+            Event::Backlog {
+                messages,
+                bytes,
+                expiry_seconds,
+            } => {
+                let numbers = self
+                    .publish(messages, Kind::Good, bytes, expiry_seconds)
+                    .await;
+                if let Some(seconds) = expiry_seconds {
+                    self.schedule(u64::from(seconds) * 1_000, Action::Expire(numbers));
+                }
+            }
+            Event::Poison { crashes } => {
+                let kind = if crashes { Kind::Crashes } else { Kind::Fails };
+                self.publish(1, kind, 0, None).await;
+            }
             Event::Outage { time } => {
                 self.around.has_outage.store(true, Ordering::Relaxed);
                 self.schedule(time, Action::EndOutage);
@@ -241,16 +270,16 @@ impl Run<'_> {
                     self.site.start(index).await;
                 }
             }
-            Action::Resume(index) => self.link(index).resume(),
+            Action::Resume(link) => link.resume(),
             Action::StartBroker => {
                 self.record(Fact::Action("the broker starts".to_owned()));
                 self.site.cluster.start_broker().await;
-                if self.plan.consumer().is_some() && self.sensor.is_none() {
-                    let recorder = self.around.recorder.clone();
-                    self.sensor = Some(Sensor::connect(self.site.cluster.url(), recorder).await);
+                if self.sensor.is_none() {
+                    self.sensor = self.connect_sensor().await;
                 }
             }
             Action::EndOutage => self.around.has_outage.store(false, Ordering::Relaxed),
+            Action::Expire(numbers) => self.record(Fact::Expired(numbers)),
             Action::Roll {
                 index,
                 new_name,
@@ -262,6 +291,14 @@ impl Run<'_> {
                 }
                 self.site.terminate(index);
             }
+            Action::Surge { index, failover } => {
+                self.successors.remove(&index);
+                let old = self.site.displace(index);
+                self.site.machines[index].options.failover = failover;
+                self.site.start(index).await;
+                self.schedule(ROLLOUT_PAUSE, Action::Retire(old));
+            }
+            Action::Retire(index) => self.site.retire(index),
         }
     }
 
@@ -319,12 +356,12 @@ impl Run<'_> {
             let tick = now / TICK;
             self.next_tick = (tick + 1) * TICK;
             if tick.is_multiple_of(self.ticks_per_reading()) {
-                self.publish(1, Kind::Good, 0).await;
+                self.publish(1, Kind::Good, 0, None).await;
             }
             self.site.collect_logs();
             if (tick * TICK).is_multiple_of(PROBE_INTERVAL) {
-                self.site
-                    .probe((tick * TICK / PROBE_INTERVAL) as usize % self.site.machines.len());
+                let turn = (tick * TICK / PROBE_INTERVAL) as usize;
+                self.site.probe(turn % self.plan.round_trips.len());
             }
         }
     }
@@ -357,12 +394,22 @@ impl Run<'_> {
         }
     }
 
-    async fn publish(&mut self, count: u64, kind: Kind, bytes: usize) {
+    /// Publishes readings unless the broker is away, and returns their numbers.
+    async fn publish(
+        &mut self,
+        count: u64,
+        kind: Kind,
+        bytes: usize,
+        expiry_seconds: Option<u32>,
+    ) -> Range<u64> {
+        let first = self.published + 1;
         if let Some(sensor) = &self.sensor {
-            let first = self.published + 1;
             self.published += count;
-            sensor.publish(first..first + count, kind, bytes).await;
+            sensor
+                .publish(first..first + count, kind, bytes, expiry_seconds)
+                .await;
         }
+        first..self.published + 1
     }
 
     /// A call with `exactly_once` costs several round trips, so a distant broker gets fewer readings.
@@ -379,7 +426,7 @@ impl Run<'_> {
             .insert((self.now() + delay, self.scheduled), action);
     }
 
-    fn link(&self, index: usize) -> raft_over_mqtt::testing::Link {
+    fn link(&self, index: usize) -> Link {
         self.site.cluster.link(&self.site.machines[index].name)
     }
 

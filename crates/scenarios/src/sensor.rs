@@ -4,14 +4,18 @@ use std::ops::Range;
 use std::time::Duration;
 
 use raft_over_mqtt::Mqtt;
-use raft_over_mqtt::messaging::{Messaging, PublishOptions};
+use raft_over_mqtt::messaging::{Message, Messaging, Properties, PublishOptions, Subscription};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::timeout;
 
 use crate::history::{Fact, Recorder};
+use crate::plan::Consumer;
 
 pub(crate) const DEVICES: u64 = 100;
 pub(crate) const DEAD_LETTERS: &str = "dead";
+
+/// The value of the devices' user property.
+const FIRMWARE: &str = "firmware-17";
 
 /// What a reading does to its handler.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -44,30 +48,23 @@ impl Reading {
 pub(crate) struct Sensor {
     mqtt: Messaging,
     recorder: Recorder,
-    collector: JoinHandle<()>,
+    has_properties: bool,
+    collector: Option<JoinHandle<()>>,
 }
 
 impl Sensor {
-    pub(crate) async fn connect(url: &str, recorder: Recorder) -> Sensor {
+    pub(crate) async fn connect(url: &str, consumer: Consumer, recorder: Recorder) -> Sensor {
         let mqtt = Mqtt::new(url).expect("the broker's URL").messaging();
         mqtt.set_stderr_warnings(false);
-        let mut letters = mqtt.subscribe(DEAD_LETTERS).await.expect("the broker runs");
-        let history = recorder.clone();
-        let collector = tokio::spawn(async move {
-            while let Some(letter) = letters.next().await {
-                let json = serde_json::from_slice::<serde_json::Value>(&letter.payload);
-                // A letter that is too large for the broker holds only the payload.
-                let payload = json.map_or(letter.text().into_owned(), |json| {
-                    json["payload"].as_str().unwrap_or_default().to_owned()
-                });
-                if let Some(reading) = Reading::parse(&payload) {
-                    history.record(Fact::DeadLetter(reading.number));
-                }
-            }
-        });
+        let mut collector = None;
+        if !consumer.ignores_letters {
+            let letters = mqtt.subscribe(DEAD_LETTERS).await.expect("the broker runs");
+            collector = Some(tokio::spawn(collect(letters, recorder.clone())));
+        }
         Sensor {
             mqtt,
             recorder,
+            has_properties: consumer.properties,
             collector,
         }
     }
@@ -79,15 +76,29 @@ impl Sensor {
     }
 
     /// Publishes readings of about this size at once, and waits until the broker has them.
-    pub(crate) async fn publish(&self, numbers: Range<u64>, kind: Kind, bytes: usize) {
+    pub(crate) async fn publish(
+        &self,
+        numbers: Range<u64>,
+        kind: Kind,
+        bytes: usize,
+        expiry_seconds: Option<u32>,
+    ) {
+        let mut properties = Properties {
+            expiry_seconds,
+            ..Properties::default()
+        };
+        if self.has_properties {
+            properties.user_properties = vec![("version".to_owned(), FIRMWARE.to_owned())];
+        }
         // The runtime starts these tasks in order.
         let mut publishes = JoinSet::new();
         for number in numbers {
             let (mqtt, recorder) = (self.mqtt.clone(), self.recorder.clone());
             let topic = format!("devices/{}", number % DEVICES);
             let payload = format!("{number} {kind:?} {}", "x".repeat(bytes));
+            let properties = properties.clone();
             publishes.spawn(async move {
-                mqtt.publish(topic, payload)
+                mqtt.publish_with_properties(topic, payload, PublishOptions::default(), properties)
                     .await
                     .expect("the broker accepts it");
                 recorder.record(Fact::Published(number));
@@ -100,6 +111,31 @@ impl Sensor {
 
 impl Drop for Sensor {
     fn drop(&mut self) {
-        self.collector.abort();
+        if let Some(collector) = &self.collector {
+            collector.abort();
+        }
     }
+}
+
+async fn collect(mut letters: Subscription, recorder: Recorder) {
+    while let Some(letter) = letters.next().await {
+        let json = serde_json::from_slice::<serde_json::Value>(&letter.payload);
+        // A letter that is too large for the broker holds only the payload.
+        let payload = json.map_or(letter.text().into_owned(), |json| {
+            json["payload"].as_str().unwrap_or_default().to_owned()
+        });
+        if let Some(Reading { number, .. }) = Reading::parse(&payload) {
+            let has_property = has_property(&letter);
+            recorder.record(Fact::DeadLetter {
+                number,
+                has_property,
+            });
+        }
+    }
+}
+
+/// Returns whether a dead letter has the devices' user property, in its payload or as its own.
+fn has_property(letter: &Message) -> bool {
+    let mut own = letter.properties.user_properties.iter();
+    letter.text().contains(FIRMWARE) || own.any(|(_, value)| value == FIRMWARE)
 }

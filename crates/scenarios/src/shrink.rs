@@ -1,6 +1,6 @@
 //! Makes a failing plan as simple as it can be while it keeps its finding.
 
-use crate::plan::{Consumer, Options, Plan, Target, Work};
+use crate::plan::{Consumer, Event, Options, Plan, Target, Work};
 
 /// Applies simplifications one at a time, for as long as one of them keeps the plan failing.
 pub(crate) fn shrink(mut plan: Plan, fails: impl Fn(&Plan) -> bool) -> Plan {
@@ -27,19 +27,18 @@ fn simpler(plan: &Plan) -> Vec<Plan> {
             }
         });
         add(&|it| it.steps[index].after = None);
+        add(&|it| match &mut it.steps[index].event {
+            Event::Rollout { surges, .. } => *surges = false,
+            Event::Backlog { expiry_seconds, .. } => *expiry_seconds = None,
+            _ => {}
+        });
     }
     let needs = |target| match target {
         Target::Leader => 1,
         Target::Standby | Target::All => 2,
         Target::Standbys => 3,
     };
-    let least = match plan.options {
-        Options { replicas: true, .. } => 3,
-        Options {
-            ephemeral: true, ..
-        } => 2,
-        _ => 1,
-    };
+    let least = if plan.options.replicas { 3 } else { 1 };
     let least = plan
         .events()
         .filter_map(|it| it.target())
@@ -64,48 +63,29 @@ fn simpler(plan: &Plan) -> Vec<Plan> {
     options
         .iter()
         .for_each(|change| add(&|it| change(&mut it.options)));
-    match plan.work {
-        Work::Lead { .. } => add(&|it| it.work = Work::Lead { stores_key: false }),
-        Work::Consume(consumer) => {
-            let mut simpler = vec![
-                Consumer {
-                    batch: None,
-                    ..consumer
-                },
-                Consumer {
-                    count: None,
-                    ..consumer
-                },
-                Consumer {
-                    timeout: None,
-                    ..consumer
-                },
-                Consumer {
-                    retained: false,
-                    ..consumer
-                },
-                Consumer {
-                    availability: false,
-                    ..consumer
-                },
-                Consumer {
-                    mqtt_311: false,
-                    ..consumer
-                },
-                Consumer {
-                    call: 0,
-                    ..consumer
-                },
-            ];
-            if !plan.has_poison() {
-                simpler.push(Consumer {
-                    attempts: None,
-                    ..consumer
-                });
-            }
-            simpler
-                .iter()
-                .for_each(|consumer| add(&|it| it.work = Work::Consume(*consumer)));
+    if let Work::Lead { .. } = plan.work {
+        add(&|it| it.work = Work::Lead { stores_key: false });
+    }
+    let consumers: [fn(&mut Consumer); 10] = [
+        |it| it.batch = None,
+        |it| it.count = None,
+        |it| it.timeout = None,
+        |it| it.retained = false,
+        |it| it.availability = false,
+        |it| it.mqtt_311 = false,
+        |it| it.call = 0,
+        |it| it.properties = false,
+        |it| it.ignores_letters = false,
+        |it| it.attempts = None,
+    ];
+    for change in consumers {
+        let Some(mut consumer) = plan.consumer() else {
+            break;
+        };
+        change(&mut consumer);
+        // Without a dead-letter topic, such a message rightly stops the consumer.
+        if consumer.attempts.is_some() || !plan.has_poison() {
+            add(&|it| it.work = Work::Consume(consumer));
         }
     }
     plans

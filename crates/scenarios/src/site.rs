@@ -16,10 +16,11 @@ const WALL_START: u64 = 1_798_761_600;
 
 pub(crate) struct Site {
     pub(crate) cluster: TestCluster,
+    /// The machines of the plan, followed by those that a surging rollout has displaced.
     pub(crate) machines: Vec<Machine>,
     work: Work,
     around: Surroundings,
-    /// The index and options of the node that is about to start.
+    /// The rank and options of the node that is about to start.
     starting: Arc<Mutex<(usize, Options)>>,
     /// How many names have been given out.
     names: usize,
@@ -29,6 +30,10 @@ pub(crate) struct Machine {
     pub(crate) name: String,
     pub(crate) options: Options,
     pub(crate) node: Option<RaftNode>,
+    /// Whether a rollout has stopped this machine for good.
+    is_retired: bool,
+    /// The machine's place in the plan, which decides its metric.
+    rank: usize,
     round_trip: Duration,
     /// The number of the last log line that was recorded.
     logged: u64,
@@ -42,7 +47,7 @@ impl Site {
         let is_311 = plan.consumer().is_some_and(|it| it.mqtt_311);
         let names = (1..=count).map(|number| format!("gw-{number}"));
         let cluster = TestCluster::new(names.clone(), move |url, name| {
-            let (index, options) = *next.lock().expect("no panic");
+            let (rank, options) = *next.lock().expect("no panic");
             let mqtt = Mqtt::new(url)?;
             let mqtt = if is_311 {
                 mqtt.version(Version::V311)
@@ -52,20 +57,26 @@ impl Site {
             Ok(configure(
                 RaftNode::elect(mqtt, name)?,
                 options,
-                index,
+                rank,
                 count,
             ))
         });
-        let machine = |(name, round_trip): (String, &u64)| Machine {
+        let machine = |(rank, (name, round_trip)): (usize, (String, &u64))| Machine {
             name,
             options: plan.options,
             node: None,
+            is_retired: false,
+            rank,
             round_trip: Duration::from_millis(*round_trip),
             logged: 0,
         };
         Site {
             cluster,
-            machines: names.zip(&plan.round_trips).map(machine).collect(),
+            machines: names
+                .zip(&plan.round_trips)
+                .enumerate()
+                .map(machine)
+                .collect(),
             work: plan.work,
             around,
             starting,
@@ -73,14 +84,17 @@ impl Site {
         }
     }
 
-    /// Starts a machine's program, unless it is running.
+    /// Starts a machine's program, unless it is running or retired.
     pub(crate) async fn start(&mut self, index: usize) {
-        if self.machines[index].node.is_some() {
+        let machine = &mut self.machines[index];
+        if machine.node.is_some() || machine.is_retired {
             return;
         }
-        self.note(index, "starts");
-        let machine = &mut self.machines[index];
-        *self.starting.lock().expect("no panic") = (index, machine.options);
+        self.around.recorder.record(Fact::Started {
+            node: machine.name.clone(),
+            failover: machine.options.failover,
+        });
+        *self.starting.lock().expect("no panic") = (machine.rank, machine.options);
         self.cluster
             .link(&machine.name)
             .set_round_trip(machine.round_trip);
@@ -129,6 +143,25 @@ impl Site {
         self.cluster.add_machine(&self.machines[index].name);
     }
 
+    /// Puts a new machine in the place of one that keeps running, and returns the new index of the old one.
+    pub(crate) fn displace(&mut self, index: usize) -> usize {
+        let successor = Machine {
+            name: String::new(),
+            node: None,
+            ..self.machines[index]
+        };
+        let old = std::mem::replace(&mut self.machines[index], successor);
+        self.machines.push(old);
+        self.rename(index);
+        self.machines.len() - 1
+    }
+
+    /// Shuts a displaced machine down for good.
+    pub(crate) fn retire(&mut self, index: usize) {
+        self.machines[index].is_retired = true;
+        self.terminate(index);
+    }
+
     /// Returns the machine whose node leads, or else the first.
     pub(crate) fn leader(&self) -> usize {
         let leads = |it: &Machine| it.node.as_ref().is_some_and(|it| it.status().is_leader);
@@ -136,7 +169,8 @@ impl Site {
     }
 
     pub(crate) fn choose(&self, target: Target) -> Vec<usize> {
-        let (all, leader) = (0..self.machines.len(), self.leader());
+        let all = (0..self.machines.len()).filter(|it| !self.machines[*it].is_retired);
+        let leader = self.leader();
         let standbys = all.clone().filter(|index| *index != leader);
         match target {
             Target::Leader => vec![leader],
@@ -189,7 +223,7 @@ impl Site {
     }
 }
 
-fn configure(mut node: NodeBuilder, options: Options, index: usize, count: usize) -> NodeBuilder {
+fn configure(mut node: NodeBuilder, options: Options, rank: usize, count: usize) -> NodeBuilder {
     if let Some(time) = options.failover {
         node = node.failover(Duration::from_millis(time));
     }
@@ -200,7 +234,7 @@ fn configure(mut node: NodeBuilder, options: Options, index: usize, count: usize
         node = node.ephemeral();
     }
     if options.metrics {
-        node = node.metric(10.0 * (index + 1) as f64);
+        node = node.metric(10.0 * (rank + 1) as f64);
     }
     node.stderr_warnings(false)
 }

@@ -17,6 +17,8 @@ pub(crate) struct Timeline {
     open_gap: Option<u64>,
     /// The messages that wait at the end, with the time of their publication.
     pub(crate) waiting: BTreeMap<u64, u64>,
+    /// For each message, in order, the time from its publication until it was done with, or until the end.
+    pub(crate) waits: Vec<Range<u64>>,
     /// The last time at which a message was done with for the first time.
     last_progress: u64,
     /// Since when every verdict has been ok.
@@ -42,7 +44,13 @@ impl Timeline {
                     timeline.waiting.insert(*number, *at);
                 }
                 Fact::Handled(numbers) => done = numbers.iter().copied().fold(done, u64::max),
-                Fact::DeadLetter(number) => done = done.max(*number),
+                Fact::DeadLetter { number, .. } => done = done.max(*number),
+                Fact::Expired(numbers) => {
+                    let expired = timeline.waiting.extract_if(numbers.clone(), |_, _| true);
+                    timeline
+                        .waits
+                        .extend(expired.map(|(_, published)| published..*at));
+                }
                 Fact::Health { is_ok: true, .. } => drop(timeline.ok_since.get_or_insert(*at)),
                 Fact::Health { is_ok: false, .. } => timeline.ok_since = None,
                 _ => {}
@@ -53,7 +61,7 @@ impl Timeline {
                 .first_entry()
                 .filter(|it| *it.key() <= done)
             {
-                message.remove();
+                timeline.waits.push(message.remove()..*at);
                 timeline.last_progress = *at;
             }
             let has_work = plan.consumer().is_none() || !timeline.waiting.is_empty();
@@ -66,6 +74,9 @@ impl Timeline {
         timeline
             .gaps
             .extend(timeline.open_gap.map(|start| start..timeline.end));
+        let unfinished = timeline.waiting.values().map(|it| *it..timeline.end);
+        timeline.waits.extend(unfinished);
+        timeline.waits.sort_by_key(|wait| wait.start);
         timeline
     }
 
@@ -86,13 +97,15 @@ impl Timeline {
         }
     }
 
+    /// Returns the end of the last gap that began before `at` and was longer than `length`.
+    pub(crate) fn resumed_before(&self, at: u64, length: u64) -> u64 {
+        let is_long = |gap: &&Range<u64>| gap.start < at && gap.end - gap.start > length;
+        self.gaps.iter().rfind(is_long).map_or(0, |gap| gap.end)
+    }
+
     /// Returns since when the work has run without a long gap, and every verdict has been ok.
     pub(crate) fn well_since(&self) -> Option<u64> {
-        let mut long = self
-            .gaps
-            .iter()
-            .filter(|gap| gap.end - gap.start > CAUGHT_UP / 2);
-        let resumed = long.next_back().map_or(0, |gap| gap.end);
+        let resumed = self.resumed_before(u64::MAX, CAUGHT_UP / 2);
         Some(self.ok_since.filter(|_| self.is_working())?.max(resumed))
     }
 }

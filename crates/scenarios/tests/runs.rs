@@ -43,10 +43,10 @@ fn every_known_failure_still_fails() {
 fn a_known_failure_that_passes_must_be_taken_off_the_list() {
     let folder = testkit::temp_dir();
     let plan = r#"{"seed":1,"round_trips":[2],"work":{"lead":{"stores_key":false}},"steps":[]}"#;
-    let file = folder.path().join("progress.lead.stopped.json");
+    let file = folder.path().join("fixed.json");
     std::fs::write(
         file,
-        format!(r#"{{"cause":"It was fixed.","plan":{plan}}}"#),
+        format!(r#"{{"cause":"It was fixed.","plans":{{"progress.lead.stopped":{plan}}}}}"#),
     )
     .unwrap();
 

@@ -1,33 +1,97 @@
 //! No message is lost or reordered unless the product reports it, and an exact count is exact.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::Court;
+use crate::floor::allowance;
 use crate::history::Fact;
-use crate::plan::Event;
+use crate::plan::{Consumer, Event};
+
+/// MQTT counts the time until an expiry in whole seconds.
+const EXPIRY_PRECISION: u64 = 1_000;
 
 impl Court<'_> {
     pub(super) fn exact(&mut self) {
-        let (mut handled, mut dead) = (BTreeSet::new(), BTreeSet::new());
-        let (mut published, mut counted, mut has_report) = (BTreeSet::new(), None, false);
+        if let Some(consumer) = self.plan.consumer() {
+            self.messages_keep_their_order();
+            self.expired_messages_are_skipped();
+            self.dead_letters_are_complete(consumer);
+            self.nothing_is_lost(consumer);
+        }
+    }
+
+    fn messages_keep_their_order(&mut self) {
+        let mut handled = BTreeSet::new();
+        for (at, fact) in &self.history.0 {
+            let Fact::Handled(numbers) = fact else {
+                continue;
+            };
+            for number in numbers {
+                if handled.insert(number) && handled.last() != Some(&number) {
+                    let detail =
+                        format!("message {number} was first handled at {at}, after a later one");
+                    self.find(&["exact", "reordered"], detail);
+                }
+            }
+        }
+    }
+
+    fn expired_messages_are_skipped(&mut self) {
+        let mut expiries = BTreeMap::new();
         for (at, fact) in &self.history.0 {
             match fact {
-                Fact::Published(number) => drop(published.insert(*number)),
-                Fact::DeadLetter(number) => drop(dead.insert(*number)),
-                Fact::Health { lost, .. } => has_report |= *lost > 0,
-                Fact::Counted(sum) => counted = Some(*sum),
-                Fact::Handled(numbers) => {
-                    for number in numbers {
-                        if handled.insert(*number) && handled.last() != Some(number) {
-                            self.find(
-                                &["exact", "reordered"],
-                                format!(
-                                    "message {number} was first handled at {at}, after a later one"
-                                ),
+                Fact::Expired(numbers) => expiries.extend(numbers.clone().map(|it| (it, *at))),
+                // A consumer cannot know how long a fault has held a message up on its way.
+                Fact::Received(numbers) if self.span_at(*at).is_some_and(|it| it.is_calm()) => {
+                    for (number, expiry) in
+                        numbers.iter().filter_map(|it| expiries.get_key_value(it))
+                    {
+                        let (age, limit) = (at - expiry, EXPIRY_PRECISION + allowance(self.plan));
+                        if age > limit {
+                            let detail = format!(
+                                "a handler got message {number} at {at}, {age} ms after its expiry"
                             );
+                            self.find_by(age - limit, &["exact", "expired"], detail);
                         }
                     }
                 }
+                _ => {}
+            }
+        }
+    }
+
+    fn dead_letters_are_complete(&mut self, consumer: Consumer) {
+        for (_, fact) in &self.history.0 {
+            if let Fact::DeadLetter {
+                number,
+                has_property: false,
+            } = fact
+                && consumer.properties
+            {
+                let detail = format!("the dead letter of message {number} lacks its user property");
+                self.find(&["exact", "letter-without-properties"], detail);
+            }
+        }
+    }
+
+    fn nothing_is_lost(&mut self, consumer: Consumer) {
+        let [
+            mut published,
+            mut received,
+            mut handled,
+            mut dead,
+            mut expired,
+        ] = [const { BTreeSet::<u64>::new() }; 5];
+        let (mut counted, mut has_report) = (None, false);
+        for (_, fact) in &self.history.0 {
+            match fact {
+                Fact::Published(number) => drop(published.insert(*number)),
+                Fact::Received(numbers) => received.extend(numbers),
+                Fact::Handled(numbers) => handled.extend(numbers),
+                Fact::DeadLetter { number, .. } => drop(dead.insert(*number)),
+                Fact::Expired(numbers) => expired.extend(numbers.clone()),
+                Fact::Health { lost, .. } => has_report |= *lost > 0,
+                Fact::Counted(sum) => counted = Some(*sum),
                 _ => {}
             }
         }
@@ -44,17 +108,32 @@ impl Court<'_> {
         if has_report || self.plan.events().any(is_wiped) {
             return;
         }
-        let is_accounted = |it: &u64| {
-            handled.contains(it) || dead.contains(it) || self.timeline.waiting.contains_key(it)
+        let is_accounted = |number: &u64| {
+            [&handled, &dead, &expired]
+                .iter()
+                .any(|it| it.contains(number))
+                || self.timeline.waiting.contains_key(number)
         };
-        if let Some(lost) = published.iter().find(|it| !is_accounted(it)) {
+        published.retain(|it| !is_accounted(it));
+        for number in published {
+            let is_letter = consumer.ignores_letters
+                && self.has_failing_handler()
+                && received.contains(&number);
+            let kind = if is_letter {
+                "uncollected-letter"
+            } else {
+                "lost"
+            };
             self.find(
-                &["exact", "lost"],
-                format!("message {lost} was lost without a report"),
+                &["exact", kind],
+                format!("message {number} was lost without a report"),
             );
         }
-        // A message that was given up may have been counted by a call that then timed out.
-        let range = handled.difference(&dead).count() as u64..=handled.len() as u64;
+        // A message that was given up or has expired may have been counted by a call that then timed out.
+        let certain = handled
+            .iter()
+            .filter(|it| !dead.contains(it) && !expired.contains(it));
+        let range = certain.count() as u64..=handled.len() as u64;
         if let Some(sum) = counted.filter(|sum| !range.contains(sum) && !self.loses_disks()) {
             self.find(
                 &["exact", "count"],

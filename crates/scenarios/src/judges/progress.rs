@@ -18,8 +18,12 @@ impl Court<'_> {
             });
         let symptom = match error {
             Some(error) => gist(error),
-            None if since + LONG < self.timeline.end => "stopped".to_owned(),
-            None => "behind".to_owned(),
+            None if self.timeline.end <= since + LONG => "behind".to_owned(),
+            None if self.plan.has_poison() => "stopped-by-poison".to_owned(),
+            None if self.plan.has_keys() && self.plan.options.ephemeral => {
+                "stopped-with-ephemeral-keys".to_owned()
+            }
+            None => "stopped".to_owned(),
         };
         let detail = format!(
             "no progress since {since}, and {} messages wait: {}",

@@ -1,75 +1,115 @@
 //! Work resumes within its floor, a second and ten round trips.
 
-use super::Court;
+use std::ops::Range;
+
+use super::{Court, Span};
 use crate::floor::{allowance, floor, longest_lease, loose_bound};
-use crate::history::Phase;
+use crate::history::{Fact, Phase};
+use crate::plan::{Event, Target};
 
 /// A message that was published this shortly before an event may still have been on its way to the consumer.
 const IN_TRANSIT: u64 = 1_000;
 
+/// A gap in the work that was too long.
+struct Delay {
+    situation: &'static str,
+    margin: u64,
+    detail: String,
+}
+
 impl Court<'_> {
     pub(super) fn prompt(&mut self) {
-        let mut late = Vec::new();
-        for gap in &self.timeline.gaps {
-            let Some(span) = self
-                .spans
-                .iter()
-                .rfind(|it| it.start < gap.end.min(gap.start + IN_TRANSIT))
-            else {
+        for gap in self.timeline.gaps.clone() {
+            let Some(delay) = self.delay(&gap) else {
                 continue;
             };
-            let (kind, floor) = match span.phase {
-                Phase::Start => ("start".to_owned(), Some(longest_lease(self.plan))),
-                // Work that had resumed stops again when the machines return.
-                Phase::Event(event)
-                    if span.start + IN_TRANSIT < span.faults_ended
-                        && span.faults_ended <= gap.start
-                        && event.target().is_some() =>
-                {
-                    (
-                        format!("return-after-{}", event.kind(self.plan.round_trips.len())),
-                        Some(0),
-                    )
-                }
-                Phase::Event(event) => (
-                    event.kind(self.plan.round_trips.len()),
-                    floor(self.plan, event, span.lease),
-                ),
-                Phase::Stop => continue,
+            // A program that ends with an error has another problem than one that waits.
+            let has_exited =
+                |(at, fact): &(u64, Fact)| matches!(fact, Fact::Exited { .. }) && gap.contains(at);
+            let situation = match self.history.0.iter().any(has_exited) {
+                true => "exited",
+                false => delay.situation,
             };
-            if span.phase != Phase::Start && self.may_need_operator() {
-                continue;
-            }
-            if span.is_alone {
-                if let Some(floor) =
-                    floor.filter(|it| gap.end - gap.start > it + allowance(self.plan))
-                {
-                    late.push((
-                        kind,
-                        format!(
-                            "no work from {} for {} ms, where the floor is {floor}",
-                            gap.start,
-                            gap.end - gap.start
-                        ),
-                    ));
-                }
-            } else if !self.has_failing_handler() {
-                let last = self
-                    .spans
-                    .iter()
-                    .rfind(|it| it.start < gap.end)
-                    .unwrap_or(span);
-                let (time, bound) = (
-                    gap.end.saturating_sub(gap.start.max(last.faults_ended)),
-                    loose_bound(self.plan),
-                );
-                if time > bound {
-                    late.push(("overlapping".to_owned(), format!("no work until {}, {time} ms after the faults, where the bound is {bound}", gap.end)));
-                }
-            }
+            self.find_by(
+                delay.margin,
+                &["prompt", self.work(), situation],
+                delay.detail,
+            );
         }
-        for (kind, detail) in late {
-            self.find(&["prompt", self.work(), &kind], detail);
+    }
+
+    fn delay(&self, gap: &Range<u64>) -> Option<Delay> {
+        let begun = gap.end.min(gap.start + IN_TRANSIT);
+        let span = self.spans.iter().rfind(|it| it.start < begun)?;
+        match span.phase {
+            Phase::Stop => None,
+            // Work that never resumes is a matter for the judge of progress.
+            _ if gap.end == self.timeline.end
+                && !self.timeline.is_working()
+                && !self.may_need_operator() =>
+            {
+                None
+            }
+            Phase::Event(_) if self.may_need_operator() => None,
+            _ if span.is_alone => self.delay_beyond_floor(gap, span),
+            _ if self.has_failing_handler() => None,
+            _ => self.delay_beyond_loose_bound(gap),
         }
+    }
+
+    fn delay_beyond_floor(&self, gap: &Range<u64>, span: &Span) -> Option<Delay> {
+        let is_after_return =
+            span.start + IN_TRANSIT < span.faults_ended && span.faults_ended <= gap.start;
+        let (situation, floor) = match span.phase {
+            // Work that had resumed stops again when the machines return.
+            Phase::Event(event) if is_after_return && event.target().is_some() => ("return", 0),
+            Phase::Event(event) => (
+                situation(event, self.plan.round_trips.len()),
+                floor(self.plan, event, span.lease)?,
+            ),
+            _ => ("start", longest_lease(self.plan)),
+        };
+        let (start, time, bound) = (gap.start, gap.end - gap.start, floor + allowance(self.plan));
+        (time > bound).then(|| Delay {
+            situation,
+            margin: time - bound,
+            detail: format!("no work from {start} for {time} ms, where the floor is {floor}"),
+        })
+    }
+
+    fn delay_beyond_loose_bound(&self, gap: &Range<u64>) -> Option<Delay> {
+        let last = self.spans.iter().rfind(|it| it.start < gap.end)?;
+        let start = gap.start.max(last.faults_ended);
+        let (time, bound) = (gap.end.saturating_sub(start), loose_bound(self.plan));
+        (time > bound).then(|| Delay {
+            situation: "overlapping",
+            margin: time - bound,
+            detail: format!(
+                "no work from {start} for {time} ms after the faults, where the bound is {bound}"
+            ),
+        })
+    }
+}
+
+/// Names what an event does to a site, for the signature.
+///
+/// Similar events share a name. With one for each, fresh seeds would keep finding new signatures for known causes.
+fn situation(event: Event, nodes: usize) -> &'static str {
+    let is_down = matches!(
+        event,
+        Event::Crash { .. } | Event::PowerCut { .. } | Event::Replace { .. }
+    );
+    let target = event
+        .target()
+        .map(|it| if nodes == 1 { Target::All } else { it });
+    match (event, target) {
+        (_, Some(Target::Standby | Target::Standbys)) => "standbys",
+        (_, Some(Target::Leader)) if is_down => "leader-down",
+        (_, Some(Target::Leader)) => "leader-link",
+        (_, Some(Target::All)) if is_down => "all-down",
+        (_, Some(Target::All)) | (Event::BrokerAway { .. }, _) => "all-links",
+        (Event::Rollout { surges: false, .. }, _) if nodes == 1 => "all-down",
+        (Event::Rollout { .. }, _) => "rollout",
+        _ => "backlog",
     }
 }

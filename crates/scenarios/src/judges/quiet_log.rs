@@ -1,11 +1,13 @@
 //! A start, an orderly stop and a rollout log no warning.
 
-use super::{Court, gist};
+use super::Court;
 use crate::history::{Fact, Phase};
 use crate::plan::Event;
 
 impl Court<'_> {
     pub(super) fn quiet_log(&mut self) {
+        let has_only_copy =
+            self.plan.has_keys() && self.plan.options.ephemeral && self.plan.round_trips.len() == 1;
         for (at, fact) in &self.history.0 {
             let Fact::Log {
                 node,
@@ -16,24 +18,24 @@ impl Court<'_> {
                 continue;
             };
             let phase = match self
-                .spans
-                .iter()
-                .rfind(|it| it.start <= *at)
+                .span_at(*at)
                 .filter(|it| it.is_alone)
                 .map(|it| it.phase)
             {
                 Some(Phase::Start) => "start",
                 Some(Phase::Stop) => "stop",
                 // A warning is due if the rollout changes the options, or loses stored keys.
-                Some(Phase::Event(Event::Rollout { .. }))
-                    if !self.has_unequal_options() && !self.may_need_operator() =>
+                Some(Phase::Event(Event::Rollout { surges, .. }))
+                    if !self.has_unequal_options()
+                        && !self.may_need_operator()
+                        && (surges || !has_only_copy) =>
                 {
                     "rollout"
                 }
                 _ => continue,
             };
             self.find(
-                &["quiet-log", phase, &gist(message)],
+                &["quiet-log", phase],
                 format!("{node} warns at {at}: {message}"),
             );
         }

@@ -39,6 +39,14 @@ fn health(is_ok: bool, lost: u64) -> Fact {
     }
 }
 
+/// The dead letter of message 2.
+fn letter(has_property: bool) -> Fact {
+    Fact::DeadLetter {
+        number: 2,
+        has_property,
+    }
+}
+
 /// The facts of every history here: the leader loses power at 20 s, with a lease of 5 s.
 fn signatures(work: Work, facts: impl IntoIterator<Item = (u64, Fact)>) -> Vec<String> {
     let mut history = vec![
@@ -67,21 +75,50 @@ fn failover(stops: u64, resumes: u64, more: &[(u64, Fact)]) -> Vec<String> {
 
 /// Judges a consumer that gets the messages 1 to 3, and handles these.
 fn consumer(handled: &[u64], more: &[(u64, Fact)]) -> Vec<String> {
+    let options = Consumer {
+        count: Some(Count::Total),
+        ..Consumer::default()
+    };
+    consumer_with(options, handled, more)
+}
+
+fn consumer_with(options: Consumer, handled: &[u64], more: &[(u64, Fact)]) -> Vec<String> {
     let published = (1..=3).map(|number| (10_000, Fact::Published(number)));
     let handled = handled
         .iter()
         .map(|number| (10_100, Fact::Handled(vec![*number])));
-    let work = Work::Consume(Consumer {
-        count: Some(Count::Total),
-        ..Consumer::default()
-    });
-    signatures(work, published.chain(handled).chain(more.iter().cloned()))
+    signatures(
+        Work::Consume(options),
+        published.chain(handled).chain(more.iter().cloned()),
+    )
 }
 
 #[test]
 fn work_may_touch_but_not_overlap() {
     assert!(failover(20_000, 20_000, &[]).is_empty());
-    assert_eq!(failover(20_001, 20_000, &[]), ["never-two.equal-options"]);
+    assert_eq!(
+        failover(20_001, 20_000, &[]),
+        ["never-two.elect.equal-failover"]
+    );
+}
+
+#[test]
+fn an_overlap_names_the_failover_time_of_the_later_node() {
+    let overlap = |node: &str| {
+        let started = |name: &str| {
+            let failover = (name == node).then_some(30_000);
+            (
+                0,
+                Fact::Started {
+                    node: name.into(),
+                    failover,
+                },
+            )
+        };
+        failover(21_000, 20_000, &[started("a"), started("b")])
+    };
+    assert_eq!(overlap("a"), ["never-two.elect.shorter-failover"]);
+    assert_eq!(overlap("b"), ["never-two.elect.longer-failover"]);
 }
 
 #[test]
@@ -89,8 +126,29 @@ fn messages_may_repeat_but_not_vanish_or_change_places() {
     assert!(consumer(&[1, 2, 1, 2, 3], &[]).is_empty());
     assert_eq!(consumer(&[1, 3, 2], &[]), ["exact.reordered"]);
     assert_eq!(consumer(&[1, 3], &[]), ["exact.lost"]);
-    assert!(consumer(&[1, 3], &[(10_050, Fact::DeadLetter(2))]).is_empty());
+    assert!(consumer(&[1, 3], &[(10_050, letter(false))]).is_empty());
     assert!(consumer(&[1, 3], &[(11_000, health(true, 1))]).is_empty());
+}
+
+#[test]
+fn a_dead_letter_keeps_the_properties() {
+    let options = Consumer {
+        properties: true,
+        ..Consumer::default()
+    };
+    let give_up = |has_property| consumer_with(options, &[1, 3], &[(10_050, letter(has_property))]);
+    assert!(give_up(true).is_empty());
+    assert_eq!(give_up(false), ["exact.letter-without-properties"]);
+}
+
+#[test]
+fn an_expired_message_may_vanish_but_not_reach_the_handler() {
+    let expiry = (12_000, Fact::Expired(3..4));
+    assert!(consumer(&[1, 2], std::slice::from_ref(&expiry)).is_empty());
+
+    let receive_at = |at| consumer(&[1, 2], &[expiry.clone(), (at, Fact::Received(vec![3]))]);
+    assert!(receive_at(14_800).is_empty());
+    assert_eq!(receive_at(14_801), ["exact.expired"]);
 }
 
 #[test]
@@ -104,10 +162,7 @@ fn a_count_must_be_exact() {
 #[test]
 fn work_resumes_within_the_lease_a_second_and_ten_round_trips() {
     assert!(failover(20_000, 26_800, &[]).is_empty());
-    assert_eq!(
-        failover(20_000, 26_801, &[]),
-        ["prompt.lead.power-cut-leader"]
-    );
+    assert_eq!(failover(20_000, 26_801, &[]), ["prompt.lead.leader-down"]);
 }
 
 #[test]
@@ -129,6 +184,21 @@ fn the_verdict_follows_the_work() {
 }
 
 #[test]
+fn the_verdict_is_not_ok_while_a_backlog_is_overdue() {
+    // The faults end at 40 s, and the one call that is left may take ten round trips.
+    let ok_at = |at| {
+        let facts = [
+            (10_000, Fact::Begun("b".into())),
+            (at, health(true, 0)),
+            (80_000, Fact::Handled(vec![3])),
+        ];
+        consumer(&[1, 2], &facts)
+    };
+    assert!(ok_at(70_799).is_empty());
+    assert_eq!(ok_at(70_801), ["true-verdict.consume.ok-while-behind"]);
+}
+
+#[test]
 fn only_a_fault_may_cause_a_warning() {
     let warning = Fact::Log {
         node: "a".into(),
@@ -136,9 +206,9 @@ fn only_a_fault_may_cause_a_warning() {
         message: "gw-1 is late".into(),
     };
     let warn_at = |at| failover(20_000, 25_000, &[(at, warning.clone())]);
-    assert_eq!(warn_at(1_000), ["quiet-log.start.is-late"]);
+    assert_eq!(warn_at(1_000), ["quiet-log.start"]);
     assert!(warn_at(21_000).is_empty());
-    assert_eq!(warn_at(100_001), ["quiet-log.stop.is-late"]);
+    assert_eq!(warn_at(100_001), ["quiet-log.stop"]);
 }
 
 /// The floors of two or three nodes with default settings and a lease of 1 s.

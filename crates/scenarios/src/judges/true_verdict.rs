@@ -1,7 +1,7 @@
-//! The verdict is not ok while work has long been stopped, and becomes ok once all is well.
+//! The verdict is not ok while work has long been stopped or far behind, and becomes ok once all is well.
 
 use super::{Court, LONG, Span, gist};
-use crate::history::{Fact, Phase};
+use crate::history::Fact;
 use crate::plan::Event;
 
 impl Court<'_> {
@@ -31,19 +31,20 @@ impl Court<'_> {
                     format!("{node} says ok at {at}"),
                 );
             }
-            let is_calm = |span: &Span| {
-                span.is_alone
-                    && matches!(
-                        span.phase,
-                        Phase::Start | Phase::Event(Event::Backlog { .. })
-                    )
-            };
+            if *is_ok
+                && !is_stopped
+                && let Some(margin) = self.overdue(*at)
+            {
+                let detail =
+                    format!("{node} says ok at {at}, when a backlog is overdue by {margin} ms");
+                self.find_by(
+                    margin,
+                    &["true-verdict", self.work(), "ok-while-behind"],
+                    detail,
+                );
+            }
             if !is_node_ok
-                && self
-                    .spans
-                    .iter()
-                    .rfind(|it| it.start <= *at)
-                    .is_some_and(is_calm)
+                && self.span_at(*at).is_some_and(Span::is_calm)
                 && self.timeline.is_working()
             {
                 self.find(
@@ -56,10 +57,35 @@ impl Court<'_> {
             && self.timeline.is_working()
             && !self.may_need_operator()
         {
+            // The verdict has many ways to say that it misses a machine.
+            let symptom = match self.plan.events().any(Event::changes_names) {
+                true => "after-new-names".to_owned(),
+                false => gist(verdict),
+            };
             self.find(
-                &["true-verdict", "never-ok", &gist(verdict)],
+                &["true-verdict", "never-ok", &symptom],
                 format!("all is well, but the verdict is: {verdict}"),
             );
         }
+    }
+
+    /// Returns by how much the oldest waiting message is overdue at this time, if it is.
+    ///
+    /// From when the faults have ended and the work has resumed, it may wait for `LONG`. Each full batch up to it adds
+    /// the handler's time and ten round trips.
+    fn overdue(&self, at: u64) -> Option<u64> {
+        // The pauses between the attempts at one message are not timed.
+        let consumer = self.plan.consumer().filter(|_| !self.plan.has_poison())?;
+        let waits = &self.timeline.waits;
+        let oldest = waits.iter().position(|it| it.contains(&at))?;
+        let resumed = self.timeline.resumed_before(at, LONG / 3);
+        let since = waits[oldest]
+            .start
+            .max(self.span_at(at)?.faults_ended)
+            .max(resumed);
+        let messages = waits[..=oldest].iter().filter(|it| since < it.end).count();
+        let calls = messages.div_ceil(consumer.batch.unwrap_or(1)) as u64;
+        let needed = calls * (consumer.call + 10 * self.plan.longest_round_trip());
+        at.checked_sub(since)?.checked_sub(LONG + needed)
     }
 }
