@@ -1,5 +1,6 @@
-//! Tests the MQTT client against real and scripted brokers.
+//! Tests the MQTT client against real brokers, in real time.
 
+mod addresses;
 mod alpn;
 mod certificates;
 mod common;
@@ -8,6 +9,3 @@ mod handshakes;
 mod mosquitto;
 mod packets;
 mod proxy;
-mod refusals;
-mod scripted;
-mod subscriptions;

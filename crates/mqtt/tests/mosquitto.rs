@@ -509,3 +509,40 @@ async fn median_round_trip(broker: &Broker) -> Duration {
     times.sort();
     times[times.len() / 2]
 }
+
+#[tokio::test]
+async fn a_subscription_of_a_running_session_lasts_until_it_is_ended() {
+    let mut broker = Broker::start();
+    for version in [Version::V5, Version::V311] {
+        let mut options = options(&broker.url());
+        options.version = version;
+        let mut client = start(options, "client", &["always"]);
+        client.connected().await;
+        let later = || ("later/+".to_owned(), Qos::AtLeastOnce);
+        let granted = [("later/+".to_owned(), true)];
+        client.publisher.subscribe([later()]).unwrap();
+        assert_eq!(client.answers(1).await, granted);
+        broker.restart();
+        assert_eq!(client.answers(1).await, granted, "in the next session");
+
+        // Asked once more, the broker sends again what it retains.
+        let publisher = client.publisher.clone();
+        let retain = |topic: &str| {
+            let payload = topic.to_owned().into();
+            let published = publisher.publish(topic, payload, Qos::AtLeastOnce, true);
+            published.expect("room in the queue");
+        };
+        retain("later/kept");
+        assert!(!client.message().await.retained);
+        client.publisher.subscribe([later()]).unwrap();
+        assert_eq!(client.answers(1).await, granted);
+        assert!(client.message().await.retained);
+
+        client.publisher.unsubscribe(["later/+"]);
+        let heard = || broker.log().contains("Received UNSUBSCRIBE");
+        assert!(testkit::wait_for_async(DEADLINE, heard).await);
+        retain("later/unheard");
+        retain("always");
+        assert_eq!(client.message().await.topic, "always");
+    }
+}

@@ -116,7 +116,6 @@ impl Writer {
 /// twice, and no node campaigns.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "long: .ci/campaign tests"]
-#[cfg(unix)]
 async fn any_of_three_brokers_may_go() {
     let mut plant = Plant::start(3).await;
     let before = plant.led().await;
@@ -169,48 +168,4 @@ async fn any_of_three_brokers_may_go() {
     }
     println!("longest waits for a write: {longest:?}");
     assert_eq!(plant.led().await, before);
-}
-
-/// A broker that was down from the beginning is no obstacle, nor is one that each node reaches by a path
-/// of its own: no two of them have all brokers in common.
-#[tokio::test(flavor = "multi_thread")]
-async fn each_pair_of_nodes_shares_one_broker() {
-    let brokers: Vec<Broker> = (0..3).map(|_| Broker::start()).collect();
-    let dir = testkit::temp_dir();
-    let nodes = start_all(NAMES, |name| {
-        let one = mqtt(&brokers[place(name)].url());
-        let other = mqtt(&brokers[(place(name) + 1) % 3].url());
-        voter(one.and(other).and(mqtt("mqtt://127.0.0.1:9")), name, &dir)
-    });
-    let nodes = nodes.await;
-    for (number, node) in nodes.iter().enumerate() {
-        node.put("door", format!("{number}"))
-            .await
-            .expect("a write");
-        let value = node.get("door").await.expect("a read");
-        assert_eq!(value, Some(format!("{number}").into()));
-        let there =
-            testkit::wait_for_async(SOON, || node.presence_manager().active_nodes_count() == 3);
-        assert!(there.await, "{:?}", node.presence_manager().active_nodes());
-    }
-}
-
-/// A client asks as soon as its first session is up. Its session with a local node can be late in the same way.
-#[tokio::test]
-async fn a_node_that_only_a_late_session_reaches_reports_its_status() {
-    let (both, dir) = ([Broker::start(), Broker::start()], testkit::temp_dir());
-    let nodes = start_all(NAMES, |name| {
-        let reached = if name == NAMES[2] { &both[1..] } else { &both };
-        voter(brokers(reached, 0).keep_alive(SOON), name, &dir)
-    });
-    let nodes = nodes.await;
-    for node in &nodes {
-        until_status(SOON, node, |status| status.leader.is_some()).await;
-    }
-    let slow = testkit::SlowPath::to(both[1].port(), Duration::from_millis(400));
-    let sessions = mqtt(&both[0].url()).and(mqtt(&slow.url()));
-    let client = Client::connect(sessions, "raft", "default", KeyRing::insecure(), SOON);
-    let statuses = client.await.unwrap().statuses(SOON).await.unwrap();
-    let names: Vec<_> = statuses.into_iter().map(|status| status.node).collect();
-    assert_eq!(names, NAMES);
 }

@@ -1,17 +1,16 @@
-//! Runs the cases of `endings.txt` against the async and the blocking API, and closes clients that have a backlog.
+//! Runs the cases of `endings.txt` against the async and the blocking API.
 
 use std::io;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::SeqCst};
 use std::thread;
 
-use futures_util::future::try_join_all;
 use raft_over_mqtt::Error;
 use raft_over_mqtt::blocking::RaftNode;
 use raft_over_mqtt::kv::Kv;
 use testkit::{Broker, temp_dir, wait_for};
 
-use crate::common::{NAMES, SOON, STEADY_LEASE, mqtt, until, voter, within};
+use crate::common::{NAMES, SOON, STEADY_LEASE, mqtt, until, voter};
 
 /// One case, and what its work has done so far.
 #[derive(Default)]
@@ -192,33 +191,4 @@ fn async_work_ends_as_the_table_says() {
 #[test]
 fn blocking_work_ends_as_the_table_says() {
     check_all(call_blocking, |line| !line.contains("cancelled"));
-}
-
-#[tokio::test]
-async fn close_sends_earlier_publishes_and_refuses_later_ones() {
-    let broker = Broker::start();
-    let [reader, writer] = [(); 2].map(|()| mqtt(&broker.url()).messaging());
-    let mut messages = reader.subscribe("out").await.unwrap();
-    let publishes: Vec<_> = (0..20).map(|it| writer.publish("out", [it])).collect();
-    let (sent, ()) = tokio::join!(biased; try_join_all(publishes), writer.close());
-    sent.unwrap();
-    for number in 0..20 {
-        assert_eq!(
-            within(SOON, messages.next()).await.unwrap().payload[0],
-            number
-        );
-    }
-    assert!(matches!(
-        writer.publish("out", "late").await,
-        Err(Error::Closed)
-    ));
-}
-
-#[tokio::test]
-async fn close_does_not_wait_for_a_broker_that_is_away() {
-    let mut broker = Broker::start();
-    broker.kill();
-    let writer = mqtt(&broker.url()).messaging();
-    let (sent, ()) = tokio::join!(biased; writer.publish("out", ""), within(SOON, writer.close()));
-    assert!(matches!(sent, Err(Error::Closed)), "{sent:?}");
 }

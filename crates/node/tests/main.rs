@@ -1,34 +1,28 @@
-//! Tests the library's public API against real brokers.
+//! Tests the library's public API in real time, with real brokers, threads and processes.
+//!
+//! A test that needs none of those belongs in `virtual_time`.
 
 #![cfg_attr(windows, allow(unused, reason = "the helpers of tests that need Unix"))]
 
 mod blocking;
 mod bridged;
-mod broadcast;
+#[cfg(unix)]
 mod brokers;
-#[cfg(feature = "broker")]
-mod cluster;
 mod common;
 mod dots;
 mod elect;
 mod endings;
 mod examples;
 mod forbidden;
-mod former_leader;
-mod homeassistant;
-mod idle;
 mod interface;
+#[cfg(unix)]
 mod leadership;
 mod legacy;
-mod long_names;
 mod messaging;
 mod packets;
 mod reads;
 mod released;
-mod services;
 mod sessions;
-#[cfg(feature = "broker")]
-mod state;
 mod state_machine;
 mod testing;
 #[cfg(unix)]

@@ -1,9 +1,9 @@
-//! The module `testing`: each fault has the effect that its documentation promises.
+//! `TestCluster` on the real clock: each fault has the effect that its documentation promises.
 
 use std::time::Instant;
 
 use raft_over_mqtt::testing::TestCluster;
-use raft_over_mqtt::{Error, Mqtt, RaftNode};
+use raft_over_mqtt::{Error, RaftNode};
 use tokio::sync::mpsc;
 
 use crate::common::{SOON, within};
@@ -83,23 +83,6 @@ async fn nodes_and_clients_outlast_a_stopped_broker() {
     cluster.start_broker().await;
     cluster.leader().await;
     assert!(kv.get("door").await.expect("a leader").is_some());
-}
-
-#[tokio::test]
-async fn the_settings_of_a_test_hold_for_clients_and_added_nodes() {
-    let key = raft_over_mqtt::generate_cluster_key().expect("random bytes");
-    let mut cluster = TestCluster::start_with(NAMES, move |url, name| {
-        Ok(RaftNode::initialize(Mqtt::new(url)?, name)
-            .auto()
-            .cluster("plant-a")
-            .cluster_key(key.clone()))
-    })
-    .await;
-    assert_eq!(cluster.leader().await.status().voters.len(), 3);
-    let kv = cluster.client().await.kv();
-    kv.put("door", "open").await.expect("a leader");
-    let d = cluster.add("d").await;
-    assert_eq!(d.get("door").await.expect("a leader"), Some("open".into()));
 }
 
 #[tokio::test]

@@ -40,15 +40,15 @@ macro_rules! eventually {
     };
 }
 
-/// [`wait_for`] that lets other tasks of the runtime run in between.
+/// [`wait_for`] that lets other tasks of the runtime run in between. It follows tokio's clock, which may be paused.
 #[must_use = "a wait whose result is dropped cannot fail"]
 pub async fn wait_for_async(deadline: Duration, mut condition: impl FnMut() -> bool) -> bool {
-    let end = Instant::now() + deadline;
+    let end = tokio::time::Instant::now() + deadline;
     loop {
         if condition() {
             return true;
         }
-        if Instant::now() >= end {
+        if tokio::time::Instant::now() >= end {
             return false;
         }
         tokio::time::sleep(POLL_INTERVAL).await;

@@ -92,6 +92,19 @@ impl Client {
         }
     }
 
+    /// The next answers to filters that were asked for while the session ran.
+    pub async fn answers(&mut self, count: usize) -> Vec<(String, bool)> {
+        let mut answers = Vec::new();
+        while answers.len() < count {
+            match self.event().await {
+                Event::Subscribed { filter } => answers.push((filter, true)),
+                Event::SubscribeRefused { filter, .. } => answers.push((filter, false)),
+                _ => {}
+            }
+        }
+        answers
+    }
+
     pub fn send(&self, topic: &str, payload: impl Into<Bytes>, qos: Qos) {
         self.publisher
             .publish(topic, payload.into(), qos, false)

@@ -24,7 +24,7 @@ const SHORTEST_SIMULATED: Duration = Duration::from_millis(2);
 /// node restarts.
 #[derive(Clone, Debug)]
 pub struct Link {
-    pub(super) url: String,
+    url: String,
     state: watch::Sender<State>,
 }
 
@@ -42,6 +42,11 @@ pub(super) struct State {
 impl Link {
     pub(super) fn new(url: String, state: watch::Sender<State>) -> Link {
         Link { url, state }
+    }
+
+    /// Returns the URL that reaches the broker over this link, for your own clients on that machine.
+    pub fn url(&self) -> &str {
+        &self.url
     }
 
     /// Delays all bytes by half of `round_trip` in each direction.

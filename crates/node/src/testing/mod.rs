@@ -264,7 +264,7 @@ impl TestCluster {
     ///
     /// On virtual time its port is not a real one, so pass it only to this library, as in `Mqtt::new(url)?.messaging()`.
     pub fn url(&self) -> &str {
-        &self.shared_link.url
+        self.shared_link.url()
     }
 
     /// Starts another node, and returns it. It joins without a vote, unless the nodes choose their voters themselves.
@@ -404,7 +404,7 @@ impl TestCluster {
     /// Begins to start a machine's node at once. The future waits for the result.
     fn launch(&self, index: usize) -> impl Future<Output = Process> + use<> {
         let machine = &self.machines[index];
-        let builder = self.builder(&machine.link.url, &machine.name);
+        let builder = self.builder(machine.link.url(), &machine.name);
         let builder = builder.data_dir(self.data_dir(index));
         let thread = format!("test-node-{index}");
         let tasks = Executor::new(self.simulation.as_ref(), thread, machine.boot_id);

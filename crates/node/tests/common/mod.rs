@@ -1,5 +1,9 @@
 //! Helpers that start nodes and clients, and wait for a condition with a deadline.
 
+pub(crate) mod consumers;
+pub(crate) mod machines;
+pub(crate) mod watches;
+
 use std::time::Duration;
 
 use mqtt::{Events, Options, Publisher, Qos, SessionSetup};

@@ -1,58 +1,11 @@
 //! `Messaging`: publishing and subscribing.
 
 use futures_util::FutureExt;
-use raft_over_mqtt::messaging::{PublishOptions, Qos, Subscription};
-use raft_over_mqtt::testing::TestCluster;
-use raft_over_mqtt::{ErrorKind, Version, blocking};
+use raft_over_mqtt::{ErrorKind, blocking};
 use testkit::{Broker, Certificates, Text, require_mosquitto};
 
-use crate::common::{SOON, mqtt, until, within};
-
-pub(super) async fn next_text(subscription: &mut Subscription) -> String {
-    within(SOON, subscription.next())
-        .await
-        .unwrap()
-        .text()
-        .into_owned()
-}
-
-#[tokio::test]
-async fn overlapping_subscriptions_each_get_a_message_once() {
-    for version in [Version::V5, Version::V311] {
-        let broker = Broker::start();
-        let client = mqtt(&broker.url()).version(version).messaging();
-        client
-            .publish_with("a/b", "kept", PublishOptions::default().retain(true))
-            .await
-            .unwrap();
-        let mut all = Vec::new();
-        for filter in ["a/#", "a/+", "a/b", "a/b"] {
-            all.push(client.subscribe(filter).await.unwrap());
-        }
-        drop(all.pop());
-        client.publish("a/b", "one").await.unwrap();
-        client
-            .publish_with("a/b", "two", PublishOptions::default().qos(Qos::AtMostOnce))
-            .await
-            .unwrap();
-        for subscription in &mut all {
-            for expected in [
-                ("kept", true, Qos::AtLeastOnce),
-                ("one", false, Qos::AtLeastOnce),
-                ("two", false, Qos::AtMostOnce),
-            ] {
-                let message = within(SOON, subscription.next()).await.unwrap();
-                assert_eq!((&*message.text(), message.retained, message.qos), expected);
-            }
-        }
-        client.close().await;
-        assert_eq!(all[0].next().await, None);
-        assert_eq!(
-            client.publish("a", "").await.unwrap_err().kind(),
-            ErrorKind::Closed
-        );
-    }
-}
+use crate::common::consumers::next_text;
+use crate::common::{SOON, mqtt, within};
 
 #[tokio::test]
 async fn calls_wait_for_the_broker_unless_they_are_cancelled() {
@@ -115,31 +68,6 @@ async fn mistakes_are_named() {
         .unwrap_err()
         .to_string()
         .assert_contains("/no/such/file");
-}
-
-#[tokio::test]
-async fn an_unread_subscription_is_bounded_and_holds_up_nothing() {
-    let cluster = TestCluster::start(["a"]).await;
-    let (node, client) = (cluster.node("a"), cluster.client().await);
-    let mut unread = node.messaging().subscribe("large").await.unwrap();
-    for _ in 0..36 {
-        client
-            .messaging()
-            .publish("large", vec![0; 1 << 20])
-            .await
-            .unwrap();
-    }
-    until(SOON, "the limit", || unread.dropped() == 4).await;
-    within(SOON, node.messaging().publish("other", ""))
-        .await
-        .unwrap();
-    assert!(
-        node.log_lines(0)
-            .iter()
-            .any(|it| it.message.contains("has dropped"))
-    );
-    node.shutdown().await.unwrap();
-    assert_eq!(futures_util::StreamExt::count(&mut unread).await, 32);
 }
 
 #[test]

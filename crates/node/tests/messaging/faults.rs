@@ -1,10 +1,8 @@
 //! Numbered messages pass three forwarding processes, whose leader suffers one seeded fault after the other.
 
 use std::collections::{BTreeMap, HashSet};
-use std::ops::Range;
 
 use raft_over_mqtt::Version;
-use raft_over_mqtt::messaging::Messaging;
 use rustix::process::Signal;
 use testkit::{Broker, Budget, Nats, Process, RabbitMq, Rng, logs_of, require_mosquitto, sized};
 use tokio::sync::{mpsc, watch};
@@ -12,7 +10,8 @@ use tokio::sync::{mpsc, watch};
 use super::plant::{
     Cable, DEADLINE, Forwarded, ROUND, SLOW, collect, health, order, start_forwarder,
 };
-use crate::common::{mqtt, until, within};
+use crate::common::consumers::send;
+use crate::common::{mqtt, until};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Fault {
@@ -138,20 +137,6 @@ impl Plant {
                 self.latest = it;
             }
         }
-    }
-}
-
-pub(super) async fn send(sensor: &Messaging, numbers: Range<u64>) {
-    let mut publishes =
-        Vec::from_iter(numbers.map(|it| Box::pin(sensor.publish("in", it.to_string()))));
-    // The first poll queues a message.
-    publishes.retain_mut(|it| {
-        futures_util::FutureExt::now_or_never(it)
-            .map(Result::unwrap)
-            .is_none()
-    });
-    for publish in publishes {
-        within(DEADLINE, publish).await.unwrap();
     }
 }
 

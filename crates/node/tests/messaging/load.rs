@@ -12,8 +12,9 @@ use raft_over_mqtt::messaging::Messaging;
 use testkit::{Broker, Process, Rng, SlowPath, logs_of, wait_for_answer, wait_for_async};
 use tokio::sync::{Mutex, mpsc, watch};
 
-use super::faults::{FAULTS, Fault, send};
+use super::faults::{FAULTS, Fault};
 use super::plant::{Cable, DEADLINE, Forwarded, collect, health, order, start_forwarder};
+use crate::common::consumers::send;
 use crate::common::{mqtt, until};
 
 const BACKLOG: u64 = 10_000;

@@ -4,10 +4,10 @@ use raft_over_mqtt::Version;
 use raft_over_mqtt::doctor::{Doctor, Finding};
 use testkit::{Broker, Text, require_mosquitto};
 
-use super::client::next_text;
-use super::consumer::{forward, has_warned, lone_node, observe, stop, until_subscribed};
-use super::faults::send;
-use super::health::health_when;
+use super::consumer::lone_node;
+use crate::common::consumers::{
+    forward, has_warned, health_when, next_text, observe, send, stop, until_subscribed,
+};
 use crate::common::{SOON, mqtt, until};
 
 /// No message follows the burst, and the access list hides the broker's version.

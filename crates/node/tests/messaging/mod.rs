@@ -6,7 +6,7 @@ mod consumer;
 mod counter;
 #[cfg(unix)]
 mod faults;
-mod health;
+
 #[cfg(unix)]
 mod load;
 #[cfg(unix)]

@@ -14,7 +14,7 @@ use testkit::{Budget, Rng, Turn, sized};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-use super::{open, prefix, stored_bytes};
+use crate::common::machines::{open, prefix, stored_bytes};
 use crate::common::{NAMES, mqtt};
 
 const ACCOUNTS: u8 = 8;

@@ -7,6 +7,8 @@ use raft_over_mqtt::testing::TestCluster;
 use raft_over_mqtt::{Error, Mqtt, RaftNode};
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::setup::follower;
+
 const NAMES: [&str; 3] = ["a", "b", "c"];
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -15,12 +17,6 @@ async fn time_until(cluster: &TestCluster, condition: impl FnMut() -> bool) -> D
     let started = Instant::now();
     cluster.wait_until(condition).await;
     started.elapsed()
-}
-
-/// Returns the name of a node that does not lead.
-async fn follower(cluster: &TestCluster) -> &'static str {
-    let leader = cluster.leader().await;
-    NAMES.into_iter().find(|it| *it != leader.name()).unwrap()
 }
 
 #[tokio::test(start_paused = true)]
@@ -64,8 +60,8 @@ async fn a_stall_delays_messages_and_loses_none() {
 #[tokio::test(start_paused = true)]
 async fn a_reset_is_noticed_at_once_and_silence_after_a_timeout() {
     let cluster = TestCluster::start(NAMES).await;
-    let name = follower(&cluster).await;
-    let (node, link) = (cluster.node(name), cluster.link(name));
+    let node = follower(&cluster).await;
+    let link = cluster.link(node.name());
     let is_connected = || node.status().connected;
 
     link.reset();
@@ -187,4 +183,21 @@ async fn a_clock_that_is_paused_too_late_is_named() {
     let cluster = TestCluster::new(["a"], |url, name| RaftNode::elect(url, name));
     tokio::time::pause();
     cluster.leader().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_settings_of_a_test_hold_for_clients_and_added_nodes() {
+    let key = raft_over_mqtt::generate_cluster_key().expect("random bytes");
+    let mut cluster = TestCluster::start_with(NAMES, move |url, name| {
+        Ok(RaftNode::initialize(Mqtt::new(url)?, name)
+            .auto()
+            .cluster("plant-a")
+            .cluster_key(key.clone()))
+    })
+    .await;
+    assert_eq!(cluster.leader().await.status().voters.len(), 3);
+    let kv = cluster.client().await.kv();
+    kv.put("door", "open").await.expect("a leader");
+    let d = cluster.add("d").await;
+    assert_eq!(d.get("door").await.expect("a leader"), Some("open".into()));
 }

@@ -1,17 +1,19 @@
 //! Names that are too long together for the topics of some brokers.
 
 use raft_over_mqtt::{Error, Mqtt, RaftNode};
-use testkit::{Broker, Text};
+use testkit::Text;
+
+use crate::setup::broker;
 
 /// AWS IoT Core ends the session of a client that publishes under a topic of more than 256 bytes. A new
 /// cluster is refused before it has stored or sent anything; a node that joins one takes it as it is.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_new_cluster_with_topics_that_are_too_long_is_refused() {
-    let broker = Broker::start();
+    let broker = broker();
     let dir = testkit::temp_dir();
     let (prefix, name) = ("p".repeat(60) + "/" + &"q".repeat(60), "n".repeat(64));
     let start = |id: &str, voters: Vec<String>| {
-        let mqtt = Mqtt::new(&broker.url()).expect("a URL");
+        let mqtt = Mqtt::new(broker.url()).expect("a URL");
         RaftNode::initialize(mqtt, id)
             .prefix(&prefix)
             .cluster("plant")
@@ -32,11 +34,11 @@ async fn a_new_cluster_with_topics_that_are_too_long_is_refused() {
         .expect("names that fit");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_node_joins_whatever_the_names_are() {
-    let broker = Broker::start();
+    let broker = broker();
     let dir = testkit::temp_dir();
-    let mqtt = Mqtt::new(&broker.url()).expect("a URL");
+    let mqtt = Mqtt::new(broker.url()).expect("a URL");
     let node = RaftNode::initialize(mqtt, "n".repeat(64))
         .prefix(&("p".repeat(60) + "/" + &"q".repeat(60)))
         .cluster("plant")

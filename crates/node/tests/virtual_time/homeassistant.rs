@@ -1,13 +1,13 @@
-//! A cluster as Home Assistant sees it, on a real broker.
+//! A cluster as Home Assistant sees it.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use mqtt::{Publisher, Qos};
 use raft_over_mqtt::{RaftNode, remove_from_home_assistant};
-use testkit::Broker;
 
-use crate::common::{NAMES, SOON, mqtt, start_all, steady, subscribe, until, voter};
+use crate::common::{NAMES, SOON, mqtt, subscribe, until};
+use crate::setup::voters;
 
 /// What a client that has subscribed knows: the last payload of each topic, and how many there were.
 struct Watcher {
@@ -51,16 +51,11 @@ impl Watcher {
 
 /// One device for the cluster, whose health follows its nodes. It is announced again when Home
 /// Assistant starts; removed, it is gone from the broker and does not come back under any leader.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn a_cluster_is_one_device() {
-    let (broker, dir) = (Broker::start(), testkit::temp_dir());
-    let url = broker.url();
-    let home = Watcher::start(&url, "home");
-    let mut nodes = start_all(NAMES, |name| {
-        let node = steady(voter(mqtt(&url), name, &dir));
-        node.cluster("plant-a").home_assistant("ha")
-    })
-    .await;
+    let cluster = voters(&NAMES, |node| node.cluster("plant-a").home_assistant("ha")).await;
+    let (url, mut nodes) = (cluster.url(), cluster.nodes());
+    let home = Watcher::start(url, "home");
     until(SOON, "the device", || {
         home.last("/config").0.contains("\"Leader\"")
     })
@@ -99,7 +94,7 @@ async fn a_cluster_is_one_device() {
     })
     .await;
 
-    let removed = remove_from_home_assistant(mqtt(&url), "raft", "plant-a", "ha", SOON);
+    let removed = remove_from_home_assistant(mqtt(url), "raft", "plant-a", "ha", SOON);
     removed.await.expect("the broker takes it");
     let gone = |watcher: &Watcher| watcher.last("/config").0.is_empty();
     until(SOON, "the removal", || {
@@ -126,7 +121,7 @@ async fn a_cluster_is_one_device() {
         since.0 == removed.0 && since.1 <= removed.1 + 1,
         "{removed:?} {since:?}"
     );
-    let late = Watcher::start(&url, "late");
+    let late = Watcher::start(url, "late");
     until(SOON, "what is retained", || late.last("/leader").1 > 0).await;
     assert_eq!(
         (late.last(&device).1, late.last(health).1),

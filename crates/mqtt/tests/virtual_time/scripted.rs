@@ -3,11 +3,10 @@
 use std::time::Duration;
 
 use crate::common::{DEADLINE, options, start, start_with, will};
+use crate::played::Played;
 use assert_matches::assert_matches;
 use mqtt::{DisconnectReason, Event, Options, SessionEpoch, SessionSetup, Version};
-use testkit::sized;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 
 const CONNACK_V5: &[u8] = &[0x20, 3, 0, 0, 0];
 /// Long enough to be a whole packet if its first bytes were a fixed header.
@@ -18,13 +17,13 @@ const CONNACK_V311: &[u8] = &[0x20, 2, 0, 0];
 
 /// A broker of which each connection plays the next script: what it answers to each packet.
 /// After its last answer it closes the connection if `closes`.
-async fn scripted(scripts: &'static [&'static [&'static [u8]]], closes: bool) -> String {
-    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-    let url = format!("mqtt://{}", listener.local_addr().expect("an address"));
+fn scripted(scripts: &'static [&'static [&'static [u8]]], closes: bool) -> String {
+    let mut broker = Played::listen();
+    let url = broker.url.clone();
     tokio::spawn(async move {
         let mut open = Vec::new();
         for script in scripts {
-            let (mut socket, _) = listener.accept().await.expect("a client");
+            let mut socket = broker.connection().await;
             for answer in *script {
                 read_packet(&mut socket).await;
                 socket.write_all(answer).await.expect("a living client");
@@ -42,7 +41,7 @@ async fn scripted(scripts: &'static [&'static [&'static [u8]]], closes: bool) ->
 }
 
 /// Good for packets below 128 bytes, as all are here.
-async fn read_packet(socket: &mut TcpStream) {
+async fn read_packet(socket: &mut DuplexStream) {
     let mut head = [0; 2];
     socket.read_exact(&mut head).await.expect("a packet");
     let mut body = vec![0; usize::from(head[1])];
@@ -55,9 +54,9 @@ fn version_5(url: &str) -> Options {
     options
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_refused_subscription_ends_the_session_and_names_the_filter() {
-    let url = scripted(&[&[CONNACK_V5, &[0x90, 5, 0, 1, 0, 1, 0x87]]], false).await;
+    let url = scripted(&[&[CONNACK_V5, &[0x90, 5, 0, 1, 0, 1, 0x87]]], false);
     let mut client = start(version_5(&url), "client", &["mine/#", "theirs/#"]);
     let Event::Disconnected { epoch, reason, .. } = client.event().await else {
         panic!("it should not be connected");
@@ -67,9 +66,9 @@ async fn a_refused_subscription_ends_the_session_and_names_the_filter() {
     assert_matches!(&reason, DisconnectReason::SubscribeRefused { filter, .. } if filter == "theirs/#");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_hang_up_on_a_subscription_points_to_the_access_list() {
-    let url = scripted(&[&[CONNACK_V5, &[]]], true).await;
+    let url = scripted(&[&[CONNACK_V5, &[]]], true);
     let mut client = start(version_5(&url), "client", &["theirs/#"]);
     let reason = client.disconnected().await;
     assert!(reason.to_string().contains("access list"), "{reason}");
@@ -82,7 +81,7 @@ const ENDS_EARLY: &[&[u8]] = &[CONNACK_V5, &[]];
 
 /// The reason that is given for the end of each of these connections.
 async fn reasons_for(scripts: &'static [&'static [&'static [u8]]]) -> Vec<DisconnectReason> {
-    let url = scripted(scripts, true).await;
+    let url = scripted(scripts, true);
     let mut client = start(version_5(&url), "client", &["a"]);
     let mut reasons = Vec::new();
     for _ in scripts {
@@ -92,7 +91,7 @@ async fn reasons_for(scripts: &'static [&'static [&'static [u8]]]) -> Vec<Discon
 }
 
 /// Another client with our id connects when it likes, also between CONNACK and SUBACK.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn hang_ups_in_a_row_are_named_wherever_one_of_them_falls() {
     const ROWS: [&[&[&[u8]]]; 4] = [
         &[ENDS_EARLY, ENDS_LATE, ENDS_LATE, ENDS_LATE],
@@ -108,7 +107,7 @@ async fn hang_ups_in_a_row_are_named_wherever_one_of_them_falls() {
 }
 
 /// An access list is changed while the client runs, and then put right.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_subscription_that_was_granted_is_blamed_at_the_second_hang_up() {
     const ROW: &[&[&[u8]]] = &[ENDS_LATE, ENDS_EARLY, ENDS_EARLY, ENDS_EARLY, ENDS_LATE];
     let reasons = reasons_for(ROW).await;
@@ -119,7 +118,7 @@ async fn a_subscription_that_was_granted_is_blamed_at_the_second_hang_up() {
 }
 
 /// RabbitMQ carries no dots, and an access list for the encoded topic forbids the plain one.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_hang_up_on_a_topic_with_a_dot_is_a_refusal() {
     const GRANTED: &[u8] = &[0x90, 4, 0, 1, 0, 0];
     const ECHO: &[u8] = b"\x30\x08\0\x05a%2Eb\0";
@@ -128,7 +127,7 @@ async fn a_hang_up_on_a_topic_with_a_dot_is_a_refusal() {
         &[CONNACK_V5, GRANTED, ECHO],
         &[CONNACK_V5, GRANTED],
     ];
-    let url = scripted(SCRIPTS, true).await;
+    let url = scripted(SCRIPTS, true);
     let mut options = version_5(&url);
     options.test_topic = Some("a.b".to_owned());
     let mut client = start(options, "client", &["a.b"]);
@@ -138,14 +137,14 @@ async fn a_hang_up_on_a_topic_with_a_dot_is_a_refusal() {
 }
 
 /// Rights come first, the option second: a broker that refuses both ways has refused the filter.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_subscription_refused_for_its_option_is_asked_for_without_it() {
     const REFUSED: &[u8] = &[0x90, 4, 0, 1, 0, 0x87];
     const GRANTED: &[u8] = &[0x90, 4, 0, 1, 0, 1];
     for (second, is_granted) in [(GRANTED, true), (REFUSED, false)] {
         let scripts: Vec<&'static [&'static [u8]]> =
             vec![&[CONNACK_V5, REFUSED], Vec::leak(vec![CONNACK_V5, second])];
-        let url = scripted(Vec::leak(scripts), false).await;
+        let url = scripted(Vec::leak(scripts), false);
         let mut options = version_5(&url);
         options.no_local = vec!["mine/#".to_owned()];
         let mut client = start(options, "client", &["mine/#"]);
@@ -163,10 +162,10 @@ async fn a_subscription_refused_for_its_option_is_asked_for_without_it() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_message_that_overtakes_the_suback_comes_after_connected() {
     const EARLY_MESSAGE_AND_SUBACK: &[u8] = &[0x30, 5, 0, 1, b'a', 0, b'x', 0x90, 4, 0, 1, 0, 0];
-    let url = scripted(&[&[CONNACK_V5, EARLY_MESSAGE_AND_SUBACK]], false).await;
+    let url = scripted(&[&[CONNACK_V5, EARLY_MESSAGE_AND_SUBACK]], false);
     let mut client = start(version_5(&url), "client", &["a"]);
     assert_matches!(
         client.event().await,
@@ -177,19 +176,19 @@ async fn a_message_that_overtakes_the_suback_comes_after_connected() {
     assert_eq!(client.message().await.payload, "x");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_refusal_of_311_is_permanent_only_after_a_refusal_of_5() {
     const NO_311: &[&[u8]] = &[&[0x20, 2, 0, 1]];
     const HANGS_UP: &[&[&[u8]]] = &[&[], NO_311];
     const REFUSES: &[&[&[u8]]] = &[&[&[0x20, 3, 0, 0x84, 0]], NO_311];
     for (scripts, is_permanent) in [(HANGS_UP, false), (REFUSES, true)] {
-        let url = scripted(scripts, true).await;
+        let url = scripted(scripts, true);
         let reason = start(options(&url), "client", &[]).disconnected().await;
         assert_eq!(reason.is_permanent(), is_permanent, "{reason}");
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_broker_of_311_only_is_found_out_however_it_says_so() {
     let scripts: [(&'static [&'static [&'static [u8]]], bool); 3] = [
         // It answers CONNACK 1, unacceptable protocol version, in the format of 3.1.1.
@@ -212,7 +211,7 @@ async fn a_broker_of_311_only_is_found_out_however_it_says_so() {
         ),
     ];
     for (script, closes) in scripts {
-        let url = scripted(script, closes).await;
+        let url = scripted(script, closes);
         let mut client = start(options(&url), "client", &["a"]);
         let event = client.event().await;
         assert_matches!(
@@ -224,20 +223,20 @@ async fn a_broker_of_311_only_is_found_out_however_it_says_so() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_broker_that_hangs_up_on_connect_is_tried_with_both_versions() {
-    let url = scripted(&[&[], &[]], true).await;
+    let url = scripted(&[&[], &[]], true);
     let mut client = start(options(&url), "client", &["a"]);
     let reason = client.disconnected().await;
     assert_matches!(reason, DisconnectReason::ClosedByBroker { .. });
 }
 
 /// It hung up on a retained will too, but not for that.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_broker_that_was_only_starting_is_asked_to_retain() {
     const GRANTED: &[u8] = &[0x90, 4, 0, 1, 0, 0];
     const ACCEPTS: &[&[u8]] = &[CONNACK_V5, GRANTED];
-    let url = scripted(&[&[], &[], ACCEPTS, ACCEPTS], true).await;
+    let url = scripted(&[&[], &[], ACCEPTS, ACCEPTS], true);
     let mut retained = will("a", "gone");
     retained.retain = true;
     let mut client = start_with(options(&url), "client", &["a"], Some(retained));
@@ -247,7 +246,7 @@ async fn a_broker_that_was_only_starting_is_asked_to_retain() {
     assert_matches!(event, Event::Disconnected { .. });
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn what_the_broker_says_last_is_the_reason() {
     type Check = fn(&DisconnectReason) -> bool;
     let table: [(&'static [&'static [&'static [u8]]], Check); 6] = [
@@ -286,7 +285,7 @@ async fn what_the_broker_says_last_is_the_reason() {
         }),
     ];
     for (number, (script, check)) in table.into_iter().enumerate() {
-        let url = scripted(script, true).await;
+        let url = scripted(script, true);
         let reason = start(version_5(&url), "client", &["a"])
             .disconnected()
             .await;
@@ -295,19 +294,19 @@ async fn what_the_broker_says_last_is_the_reason() {
 }
 
 /// MQTT 3.1.1 has no word for the largest packet: what is larger is acknowledged, and the session goes on.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_message_that_is_too_large_is_passed_over() {
     let mut answer = vec![0x90, 3, 0, 1, 0];
     // 5,000 bytes at QoS 1, and one as it should be.
     answer.extend([0x33, 0x88, 0x27, 0, 1, b'a', 0, 7]);
     answer.extend([0; 4995]);
     answer.extend([0x30, 4, 0, 1, b'a', b'x']);
-    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-    let mut options = options(&format!("mqtt://{}", listener.local_addr().unwrap()));
+    let mut broker = Played::listen();
+    let mut options = options(&broker.url);
     options.version = Version::V311;
     options.max_packet = 4096;
     let mut client = start(options, "client", &["a"]);
-    let (mut socket, _) = listener.accept().await.expect("a client");
+    let mut socket = broker.connection().await;
     for answer in [CONNACK_V311, &answer] {
         read_packet(&mut socket).await;
         socket.write_all(answer).await.expect("a living client");
@@ -318,11 +317,11 @@ async fn a_message_that_is_too_large_is_passed_over() {
     assert_eq!(puback, [0x40, 2, 0, 7]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_broker_that_accepts_and_says_nothing_is_given_up_after_the_connect_timeout() {
-    let url = scripted(&[&[CONNACK_V5]], false).await;
+    let url = scripted(&[&[CONNACK_V5]], false);
     let mut hasty = version_5(&url);
-    hasty.connect_timeout = Duration::from_millis(sized(2_000, 200));
+    hasty.connect_timeout = Duration::from_millis(200);
     let reason = start(hasty, "client", &["a"]).disconnected().await;
     assert_matches!(
         reason,
@@ -353,7 +352,7 @@ const REASON_STRING: u8 = 0x1F;
 const SERVER_REFERENCE: u8 = 0x1C;
 
 /// A guess about passwords and ACLs does not help an operator whose quota is used up.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn what_the_broker_says_of_a_refusal_is_shown() {
     let quota = [(REASON_STRING, "quota for tenant exceeded")];
     let moved = [(SERVER_REFERENCE, "b2.example:8883")];
@@ -388,7 +387,7 @@ async fn what_the_broker_says_of_a_refusal_is_shown() {
     ];
     for (script, words) in table {
         let script: &'static [&'static [u8]] = script.leak();
-        let url = scripted(vec![script].leak(), true).await;
+        let url = scripted(vec![script].leak(), true);
         let reason = start(version_5(&url), "client", &["a"])
             .disconnected()
             .await;
@@ -397,7 +396,7 @@ async fn what_the_broker_says_of_a_refusal_is_shown() {
 }
 
 /// As a proxy does that knows MQTT 3.1.1 only.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_broker_that_swallows_version_5_is_asked_by_311() {
     const GRANTED: &[u8] = &[0x90, 3, 0, 1, 0];
     const SCRIPTS: &[&[&[u8]]] = &[
@@ -407,9 +406,9 @@ async fn a_broker_that_swallows_version_5_is_asked_by_311() {
         &[],
         &[CONNACK_V311, GRANTED],
     ];
-    let url = scripted(SCRIPTS, false).await;
+    let url = scripted(SCRIPTS, false);
     let mut options = options(&url);
-    options.connect_timeout = Duration::from_millis(sized(2_000, 300));
+    options.connect_timeout = Duration::from_millis(300);
     let mut client = start(options, "client", &["a"]);
     let Event::Disconnected { reason, .. } = client.event().await else {
         panic!("it should not be connected");
@@ -420,29 +419,9 @@ async fn a_broker_that_swallows_version_5_is_asked_by_311() {
     assert_matches!(event, Event::Connected { epoch: connected } if connected == epoch);
 }
 
-/// Two brokers of one name, of which the first is stopped: the system still takes connections for it.
-#[tokio::test]
-async fn an_address_that_takes_connections_and_says_nothing_is_tried_last() {
-    const GRANTED: &[u8] = &[0x90, 4, 0, 1, 0, 0];
-    if testkit::rerun_with_hosts("::1 localhost\n127.0.0.1 localhost\n") {
-        return;
-    }
-    let url = scripted(&[&[CONNACK_V5, GRANTED]], false).await;
-    let port: u16 = url.rsplit(':').next().unwrap().parse().unwrap();
-    let Ok(stopped) = TcpListener::bind(("::1", port)).await else {
-        testkit::skip("this machine has no IPv6");
-        return;
-    };
-    let mut options = version_5(&format!("mqtt://localhost:{port}"));
-    options.connect_timeout = Duration::from_millis(sized(2_000, 300));
-    start(options, "client", &["a"]).connected().await;
-    let tried = tokio::time::timeout(DEADLINE, stopped.accept()).await;
-    assert!(tried.is_ok(), "the stopped broker was never tried");
-}
-
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn disconnect_ends_a_session_that_never_was() {
-    let url = scripted(&[&[&[]]], false).await;
+    let url = scripted(&[&[&[]]], false);
     let mut client = start(version_5(&url), "client", &[]);
     let disconnect = client.publisher.disconnect();
     tokio::time::timeout(DEADLINE, disconnect)
@@ -451,9 +430,9 @@ async fn disconnect_ends_a_session_that_never_was() {
     assert!(client.events.next().await.is_none());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_setup_that_mqtt_cannot_carry_is_named() {
-    let url = scripted(&[], false).await;
+    let url = scripted(&[], false);
     for (id, filter, word) in [
         ("", "a", "client id"),
         ("x", "a/#/b", "a/#/b"),
@@ -478,14 +457,14 @@ fn without_a_runtime_connect_is_an_error() {
 }
 
 /// aedes resumes a session with the QoS and the RETAIN flag of the publisher, and without the DUP flag.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_queued_message_with_its_publishers_flags_is_an_ordinary_redelivery() {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let mut options = options(&format!("mqtt://{}", listener.local_addr().unwrap()));
+    let mut broker = Played::listen();
+    let mut options = options(&broker.url);
     options.version = Version::V311;
     options.persistence = Some(mqtt::Persistence::new(DEADLINE, 1_024));
     let mut client = start(options, "client", &[]);
-    let (mut socket, _) = listener.accept().await.unwrap();
+    let mut socket = broker.connection().await;
     read_packet(&mut socket).await;
     socket
         .write_all(&[0x20, 2, 1, 0, 0x35, 5, 0, 1, b'a', 0, 7])
@@ -501,7 +480,7 @@ async fn a_queued_message_with_its_publishers_flags_is_an_ordinary_redelivery() 
 }
 
 /// Mosquitto queues the retained messages for a SUBSCRIBE behind the backlog, so the next connection can get them.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_retained_message_behind_a_redelivery_keeps_its_flags() {
     let publish = |flags: u8, id: u8| [flags, 5, 0, 1, b'a', 0, id];
     let bytes = [&[0x20, 2, 1, 0][..], &publish(0x3a, 1), &publish(0x33, 2)].concat();
@@ -518,22 +497,22 @@ async fn a_retained_message_behind_a_redelivery_keeps_its_flags() {
 async fn persistent_session(
     version: Version,
     bytes: &[u8],
-) -> (mqtt::Publisher, mqtt::Events, tokio::net::TcpStream) {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let mut options = options(&format!("mqtt://{}", listener.local_addr().unwrap()));
+) -> (mqtt::Publisher, mqtt::Events, DuplexStream) {
+    let mut broker = Played::listen();
+    let mut options = options(&broker.url);
     (options.version, options.inbound_queue) = (version, usize::MAX);
     options.keep_alive = 10 * DEADLINE;
     options.persistence = Some(mqtt::Persistence::new(DEADLINE, 1_024));
     let setup = |_| mqtt::SessionSetup::without_will("client", Vec::new());
     let (publisher, mut events) = mqtt::connect(options, setup).unwrap();
-    let (mut socket, _) = listener.accept().await.unwrap();
+    let mut socket = broker.connection().await;
     read_packet(&mut socket).await;
     socket.write_all(bytes).await.unwrap();
     assert_matches!(events.next().await, Some(Event::Connected { .. }));
     (publisher, events, socket)
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_flood_is_acknowledged_in_order_and_its_retransmissions_are_ignored() {
     let publish = |flags: u8, id: u16| [flags, 5, 0, 1, b'a', (id >> 8) as u8, id as u8];
     let mut bytes = vec![0x20, 2, 0, 0];
@@ -556,7 +535,7 @@ async fn a_flood_is_acknowledged_in_order_and_its_retransmissions_are_ignored() 
     assert_eq!(next_id().await, 1);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_shorter_session_expiry_is_reported() {
     let connack = [0x20, 8, 0, 0, 5, 0x11, 0, 0, 0, 2];
     let (_publisher, mut events, _socket) = persistent_session(Version::V5, &connack).await;

@@ -4,7 +4,7 @@ use raft_over_mqtt::admin::restore_snapshot;
 use raft_over_mqtt::testing::TestCluster;
 use raft_over_mqtt::{Error, KeyRange, RaftNode, Session};
 
-use super::{count, counter};
+use crate::common::machines::{count, counter};
 use crate::common::{NAMES, SOON, within};
 
 /// `lose` gets a cluster after its first command. It runs `write`, and then makes the cluster lose those writes.
@@ -47,17 +47,19 @@ async fn assert_handles_notice<T>(
 
 type Write<'a> = std::pin::Pin<Box<dyn Future<Output = ()> + 'a>>;
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn after_a_take_over() {
     let cluster = TestCluster::start_with(NAMES, |url, name| RaftNode::elect(url, name)).await;
-    cluster
-        .wait_until(|| {
+    within(
+        SOON,
+        cluster.wait_until(|| {
             cluster
                 .nodes()
                 .iter()
                 .all(|it| it.status().voters.len() == 3)
-        })
-        .await;
+        }),
+    )
+    .await;
     assert_handles_notice(cluster, async |cluster, write| {
         let behind = cluster.node("gw-1");
         let has_command = async || {
@@ -77,7 +79,7 @@ async fn after_a_take_over() {
     .await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn after_a_restore() {
     let dir = testkit::temp_dir();
     assert_handles_notice(TestCluster::start(["a"]).await, async |cluster, write| {
@@ -100,9 +102,9 @@ async fn after_a_restore() {
     .await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_log_of_a_state_machine_is_not_imported() {
-    let cluster = raft_over_mqtt::testing::TestCluster::start(["a"]).await;
+    let cluster = TestCluster::start(["a"]).await;
     let (kv, key) = (cluster.node("a").kv(), "state-machine/stock/log/batch/1/1");
     let line = raft_over_mqtt::KeyLine {
         key: key.into(),

@@ -2,15 +2,17 @@
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use mqtt::Qos;
 use raft_over_mqtt::RaftNode;
-use testkit::{Broker, sized, wait_for_async};
+use testkit::{sized, wait_for_async};
+use tokio::time::Instant;
 
-use crate::common::{mqtt, start_all, subscribe, until};
+use crate::common::{subscribe, until};
+use crate::setup::voters;
 
-/// Thirty nodes start on two busy cores, and votes follow them.
+/// How long thirty nodes may take to find each other, and then to fall quiet.
 const PATIENCE: Duration = Duration::from_secs(120);
 
 /// As many answer a heartbeat at most: the other voters, if one of those that are asked is late.
@@ -48,27 +50,23 @@ fn take_intervals(
 /// Five of them vote, and the others hold the state without a word. Nor is anything said to a fleet of
 /// node-raft-over-mqtt 1.2.1 that is not there. Over so many heartbeats they publish at most so many messages a
 /// second.
-async fn thirty_idle_nodes(election_timeout: Duration, heartbeats: usize, at_most: f64) {
-    let (broker, dir) = (Broker::start(), testkit::temp_dir());
-    // Three nodes without a vote suffice to exceed `ANSWERS` if they answer too.
-    let count = sized(8, 30);
+async fn idle_nodes(count: usize, election_timeout: Duration, heartbeats: usize, at_most: f64) {
     let names: Vec<String> = (1..=count).map(|n| format!("gw-{n}")).collect();
-    let nodes = start_all(names.iter().map(String::as_str), |name| {
-        RaftNode::initialize(mqtt(&broker.url()), name)
-            .auto()
+    let names: Vec<&str> = names.iter().map(String::as_str).collect();
+    let cluster = voters(&names, move |node| {
+        node.auto()
             .legacy("Plant 7")
             .election_timeout(election_timeout)
-            .data_dir(dir.path().join(name))
-            .insecure()
     })
     .await;
+    let nodes = cluster.nodes();
     let is_whole = |node: &RaftNode| {
         node.status().voters.len() == 5 && node.presence_manager().active_nodes_count() == count
     };
     let are_whole = || nodes.iter().all(is_whole);
     until(PATIENCE, "one cluster, of which five vote,", are_whole).await;
 
-    let heard = listen(&broker.url());
+    let heard = listen(cluster.url());
     let (mut rate, mut topics) = (0.0, BTreeMap::new());
     let is_quiet = || {
         let Some((said, took)) = take_intervals(&mut heard.lock().unwrap(), heartbeats) else {
@@ -82,7 +80,6 @@ async fn thirty_idle_nodes(election_timeout: Duration, heartbeats: usize, at_mos
         for topic in &said {
             *topics.entry(topic.clone()).or_insert(0) += 1;
         }
-        // On a busy machine the leader may ask twice for an answer that comes late.
         rate <= at_most
             && said.len() <= (1 + ANSWERS) * heartbeats
             && said.iter().all(|topic| topic.contains("/rpc/"))
@@ -94,10 +91,12 @@ async fn thirty_idle_nodes(election_timeout: Duration, heartbeats: usize, at_mos
     );
 }
 
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn thirty_idle_nodes_say_hardly_more_than_five() {
-    thirty_idle_nodes(
-        Duration::from_secs(sized(2, 1)),
+    // Three nodes without a vote suffice to exceed `ANSWERS` if they answer too.
+    idle_nodes(
+        sized(8, 30),
+        Duration::from_secs(1),
         sized(4, 25),
         f64::INFINITY,
     )
@@ -105,8 +104,7 @@ async fn thirty_idle_nodes_say_hardly_more_than_five() {
 }
 
 /// node-raft-over-mqtt 1.2.1 published 10.4 with its election timeout, which was 8 seconds.
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "long: .ci/campaign tests"]
+#[tokio::test(start_paused = true)]
 async fn thirty_idle_nodes_publish_a_tenth_of_what_1_2_1_did() {
-    thirty_idle_nodes(Duration::from_secs(8), 10, 1.04).await;
+    idle_nodes(sized(8, 30), Duration::from_secs(8), 10, 1.04).await;
 }

@@ -1,55 +1,18 @@
-//! The replicated state on a real broker, from nodes and from clients: what a user of the library sees.
+//! The replicated state, from nodes and from clients: what a user of the library sees.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use raft_over_mqtt::testing::TestCluster;
 use raft_over_mqtt::{
-    Action, ActionResult, Client, Condition, Error, KeyEvent, KeyRange, Kv, RaftNode, RangeRequest,
-    Session, Target, Transaction, broker::EmbeddedBroker,
+    Action, ActionResult, Condition, Error, KeyEvent, KeyRange, Kv, RangeRequest, Session, Target,
+    Transaction,
 };
-use testkit::{TempDir, sized, time_limit, wait_for_answer};
+use testkit::{sized, wait_for_answer};
 
-use crate::common::{NAMES, mqtt, start_all, until_status, voter, within};
+use crate::common::{NAMES, within};
+use crate::setup::follower;
 
-/// Long enough for anything that works at all, on a busy machine.
 const SOON: Duration = Duration::from_secs(20);
-
-struct Cluster {
-    nodes: Vec<RaftNode>,
-    broker: EmbeddedBroker,
-    dir: TempDir,
-}
-
-impl Cluster {
-    async fn start() -> Cluster {
-        let broker = EmbeddedBroker::start().await.expect("a broker");
-        let dir = TempDir::new().expect("a directory");
-        let node = |name| voter(mqtt(&broker.url()), name, &dir).cluster("plant-a");
-        let nodes = start_all(NAMES, node).await;
-        for node in &nodes {
-            until_status(SOON, node, |status| status.leader.is_some()).await;
-        }
-        Cluster { nodes, broker, dir }
-    }
-
-    async fn start_node(&mut self, name: &str) {
-        let node = voter(mqtt(&self.broker.url()), name, &self.dir).cluster("plant-a");
-        self.nodes
-            .push(node.start().await.expect("the node starts"));
-    }
-
-    async fn client(&self) -> Kv {
-        let mqtt = mqtt(&self.broker.url());
-        let client = Client::connect(mqtt, "raft", "plant-a", None, SOON).await;
-        client.expect("it connects").kv()
-    }
-
-    fn a_follower(&self) -> &RaftNode {
-        let leader = self.nodes[0].leader();
-        let follows = |name: &&str| leader.as_deref() != Some(*name);
-        let follower = NAMES.iter().position(follows);
-        &self.nodes[follower.expect("two follow")]
-    }
-}
 
 async fn soon<T>(what: impl Future<Output = T>) -> T {
     within(SOON, what).await
@@ -66,10 +29,10 @@ async fn in_line(kv: &Kv, queue: &'static str, count: usize) {
 }
 
 /// A transaction is done whole or not at all, and says what it did.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_transaction_is_one_step() {
-    let cluster = Cluster::start().await;
-    for kv in [cluster.a_follower().kv(), cluster.client().await] {
+    let cluster = TestCluster::start(NAMES).await;
+    for kv in [follower(&cluster).await.kv(), cluster.client().await.kv()] {
         kv.put("a", "1").await.expect("written");
         let put = |key: &'static str, value: &'static str| Action::Put {
             key: key.into(),
@@ -95,13 +58,13 @@ async fn a_transaction_is_one_step() {
 }
 
 /// However many add at once, none is lost; what is no number says so and changes nothing.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_counter_loses_nothing() {
-    let cluster = Cluster::start().await;
+    let cluster = TestCluster::start(NAMES).await;
     let kvs = [
-        cluster.nodes[0].kv(),
-        cluster.nodes[1].kv(),
-        cluster.client().await,
+        cluster.node("gw-1").kv(),
+        cluster.node("gw-2").kv(),
+        cluster.client().await.kv(),
     ];
     let adders = kvs.iter().flat_map(|kv| {
         let kv = kv.clone();
@@ -121,17 +84,17 @@ async fn a_counter_loses_nothing() {
 
 /// A range that takes many answers is read to its end, and a watch goes on from there: nothing is
 /// missed, nothing told twice, whichever node is asked.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_list_and_a_watch_have_no_gap() {
-    let cluster = Cluster::start().await;
-    let kv = cluster.client().await;
+    let cluster = TestCluster::start(NAMES).await;
+    let kv = cluster.client().await.kv();
     for n in 0..40 {
         let value = vec![b'v'; 5_000];
         kv.put(format!("big/{n:02}"), value).await.expect("written");
     }
     let one = kv.range(RangeRequest::all(prefix("big/"))).await;
     assert!(one.expect("read").more, "one answer does not hold it");
-    for kv in [kv.clone(), cluster.a_follower().kv()] {
+    for kv in [kv.clone(), follower(&cluster).await.kv()] {
         let (pairs, mut watch) = kv.list_and_watch(prefix("big/")).await.expect("listed");
         assert!(pairs.len() >= 40);
         let writer = kv.clone();
@@ -173,16 +136,16 @@ async fn a_list_and_a_watch_have_no_gap() {
 }
 
 /// A client that asks for what is no longer kept is told so, and from where on it is.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn what_is_compacted_is_said() {
-    let cluster = Cluster::start().await;
-    let kv = cluster.client().await;
+    let cluster = TestCluster::start(NAMES).await;
+    let kv = cluster.client().await.kv();
     let first = kv.put("k", "first").await.expect("written").revision;
     let value = vec![b'v'; 60_000];
     for _ in 0..80 {
         kv.put("k", value.clone()).await.expect("written");
     }
-    for kv in [kv.clone(), cluster.a_follower().kv()] {
+    for kv in [kv.clone(), follower(&cluster).await.kv()] {
         let watched = soon(kv.watch(prefix("k"), first).next()).await;
         let Err(Error::Compacted { mut oldest }) = watched else {
             panic!("{watched:?}")
@@ -200,14 +163,14 @@ async fn what_is_compacted_is_said() {
 }
 
 /// What hangs on a lease goes with it, and no sooner than was promised; kept alive, it stays.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_lease_ends_when_nobody_keeps_it() {
-    let cluster = Cluster::start().await;
-    let kv = cluster.client().await;
+    let cluster = TestCluster::start(NAMES).await;
+    let kv = cluster.client().await.kv();
     let granted = kv.grant(Duration::from_secs(3)).await.expect("granted");
     let lease = granted.lease();
     kv.put_with("here", "yes", Some(lease)).await.expect("put");
-    for _ in 0..sized(14, 21) {
+    for _ in 0..21 {
         // More than the lease's time in all: without the keep-alives it would end.
         tokio::time::sleep(Duration::from_millis(300)).await;
         kv.keep_alive(lease).await.expect("it lives");
@@ -230,13 +193,13 @@ async fn a_lease_ends_when_nobody_keeps_it() {
 
 /// One has the lock at a time, in the order in which they asked, with growing tokens; a waiter that
 /// gives up leaves the queue.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_lock_goes_from_hand_to_hand() {
-    let cluster = Cluster::start().await;
-    let kvs = [cluster.nodes[0].kv(), cluster.client().await];
+    let cluster = TestCluster::start(NAMES).await;
+    let kvs = [cluster.node("gw-1").kv(), cluster.client().await.kv()];
     let mut sessions = Vec::new();
     for kv in [&kvs[0], &kvs[1], &kvs[1], &kvs[0]] {
-        let session = Session::begin(kv, time_limit(Duration::from_secs(5))).await;
+        let session = Session::begin(kv, Duration::from_secs(5)).await;
         sessions.push(session.expect("a session"));
     }
     let first = soon(sessions[0].lock("press")).await.expect("free");
@@ -255,10 +218,9 @@ async fn a_lock_goes_from_hand_to_hand() {
     let third = tokio::spawn(async move { other.lock("press").await });
     in_line(&kvs[0], "_/lock/press/", 3).await;
     assert!(first.is_held() && !second.is_finished());
-    let (token, released) = (first.token(), Instant::now());
+    let token = first.token();
     first.release().await.expect("released");
     let second = soon(second).await.expect("no panic").expect("its turn");
-    println!("from release to lock: {:?}", released.elapsed());
     assert!(second.token() > token && !third.is_finished());
     let token = second.token();
     // Dropped, it goes as well.
@@ -276,15 +238,16 @@ async fn a_lock_goes_from_hand_to_hand() {
 }
 
 /// A holder whose place is taken away, as an operator can, learns of it at once.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_lock_that_is_taken_away_is_lost() {
-    let cluster = Cluster::start().await;
-    let kv = cluster.client().await;
+    let cluster = TestCluster::start(NAMES).await;
+    let kv = cluster.client().await.kv();
     let session = Session::begin(&kv, SOON).await.expect("a session");
     let held = soon(session.lock("press")).await.expect("free");
     assert!(held.is_held());
     let transaction = Transaction::of([Action::Delete(prefix("_/lock/press/"))]);
-    cluster.nodes[0]
+    cluster
+        .node("gw-1")
         .kv()
         .transact(transaction)
         .await
@@ -299,11 +262,11 @@ async fn a_lock_that_is_taken_away_is_lost() {
     );
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_semaphore_has_so_many_places() {
-    let cluster = Cluster::start().await;
-    let kv = cluster.client().await;
-    let session = Session::begin(&kv, time_limit(Duration::from_secs(5)))
+    let cluster = TestCluster::start(NAMES).await;
+    let kv = cluster.client().await.kv();
+    let session = Session::begin(&kv, Duration::from_secs(5))
         .await
         .expect("one");
     let places = [
@@ -334,10 +297,10 @@ async fn a_semaphore_has_so_many_places() {
 }
 
 /// No session passes before all have come; an open barrier lets all through until it is reset.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_barrier_waits_for_all() {
-    let cluster = Cluster::start().await;
-    let kv = cluster.client().await;
+    let cluster = TestCluster::start(NAMES).await;
+    let kv = cluster.client().await.kv();
     let mut sessions = Vec::new();
     for _ in 0..3 {
         sessions.push(Session::begin(&kv, SOON).await.expect("a session"));
@@ -368,12 +331,15 @@ async fn a_barrier_waits_for_all() {
 }
 
 /// Each shard is one member's; one that goes leaves its own to the others, which see the same revision.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn work_is_shared_among_who_is_there() {
-    let cluster = Cluster::start().await;
+    let cluster = TestCluster::start(NAMES).await;
     let shards: Vec<String> = (0..32).map(|n| format!("line-{n}")).collect();
     let (mut sessions, mut works) = (Vec::new(), Vec::new());
-    for (me, kv) in [("a", cluster.nodes[0].kv()), ("b", cluster.client().await)] {
+    for (me, kv) in [
+        ("a", cluster.node("gw-1").kv()),
+        ("b", cluster.client().await.kv()),
+    ] {
         let session = Session::begin(&kv, SOON).await.expect("a session");
         works.push(
             session
@@ -413,11 +379,11 @@ async fn work_is_shared_among_who_is_there() {
 }
 
 /// A session whose holder is cut off ends for its holder before it ends for the others.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_session_ends_first_for_its_holder() {
-    let cluster = Cluster::start().await;
-    let (kv, other) = (cluster.client().await, cluster.nodes[0].kv());
-    let ttl = Duration::from_secs(sized(6, 3));
+    let cluster = TestCluster::start(NAMES).await;
+    let (kv, other) = (cluster.client().await.kv(), cluster.node("gw-1").kv());
+    let ttl = Duration::from_secs(3);
     let session = Session::begin(&kv, ttl).await.expect("a session");
     let held = session.lock("press").await.expect("free");
     // The leader confirms a keep-alive that was sent after the first deadline.
@@ -437,10 +403,10 @@ async fn a_session_ends_first_for_its_holder() {
 }
 
 /// What belongs to the cluster is not touched by accident.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn reserved_keys_are_refused() {
-    let cluster = Cluster::start().await;
-    let kv = cluster.client().await;
+    let cluster = TestCluster::start(NAMES).await;
+    let kv = cluster.client().await.kv();
     let session = Session::begin(&kv, SOON).await.expect("a session");
     let _held = session.lock("press").await.expect("free");
     let put = kv.put("_/lock/press/x", "y").await;
@@ -458,10 +424,10 @@ async fn reserved_keys_are_refused() {
 }
 
 /// An ended session holds nothing from then on, whatever time was left: others may be let in.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn an_ended_session_is_alive_for_nobody() {
-    let cluster = Cluster::start().await;
-    let kv = cluster.client().await;
+    let cluster = TestCluster::start(NAMES).await;
+    let kv = cluster.client().await.kv();
     let session = Session::begin(&kv, SOON * 3).await.expect("a session");
     let held = soon(session.lock("press")).await.expect("free");
     session.end().await.expect("ended");
@@ -474,19 +440,20 @@ async fn an_ended_session_is_alive_for_nobody() {
 
 /// A lock that is released without a leader is left once there is one, though its session lives on;
 /// so is one that is dropped, on a thread that knows of no runtime too.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_release_in_vain_is_made_good() {
-    let mut cluster = Cluster::start().await;
+    let mut cluster = TestCluster::start(NAMES).await;
     let kv = cluster
         .client()
         .await
-        .with_timeout(Duration::from_secs(sized(4, 2)));
+        .kv()
+        .with_timeout(Duration::from_secs(2));
     let session = Session::begin(&kv, SOON * 6).await.expect("a session");
     let mut held = Vec::new();
     for name in ["released", "dropped", "dropped elsewhere"] {
         held.push(soon(session.lock(name)).await.expect("free"));
     }
-    for node in cluster.nodes.split_off(1) {
+    for node in &cluster.nodes()[1..] {
         node.shutdown().await.expect("it ends");
     }
     let elsewhere = held.pop().expect("the third");
@@ -497,7 +464,7 @@ async fn a_release_in_vain_is_made_good() {
     assert!(released.is_err(), "no node leads: {released:?}");
     // Once a later request has timed out, those of the drops have too.
     kv.put("later", "x").await.expect_err("no node leads");
-    cluster.start_node("gw-2").await;
+    cluster.restart("gw-2").await;
     for name in ["released", "dropped", "dropped elsewhere"] {
         let again = soon(async {
             loop {
@@ -512,10 +479,10 @@ async fn a_release_in_vain_is_made_good() {
 }
 
 /// A session that came to a barrier last and was cancelled before it opened has come all the same.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_barrier_opens_where_the_last_to_come_went_on_too_soon() {
-    let cluster = Cluster::start().await;
-    let kv = cluster.client().await;
+    let cluster = TestCluster::start(NAMES).await;
+    let kv = cluster.client().await.kv();
     let first = Session::begin(&kv, SOON * 3).await.expect("a session");
     let second = Session::begin(&kv, SOON * 3).await.expect("a session");
     let waits = tokio::spawn(async move { first.barrier("start", 2).await });

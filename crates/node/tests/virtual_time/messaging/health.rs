@@ -5,29 +5,21 @@ use std::time::Duration;
 
 use raft_over_mqtt::admin::Health;
 use raft_over_mqtt::messaging::{ConsumeOptions, MessagingError};
-use raft_over_mqtt::testing::TestCluster;
 use raft_over_mqtt::{Error, RaftNode, Result, Version};
-use testkit::{Broker, SlowPath, Text, wait_for_answer};
+use testkit::Text;
 
-use super::client::next_text;
-use super::consumer::{cluster, forward, has_warned, lone_node, observe, stop, until_subscribed};
-use crate::common::{SOON, mqtt, steady, until, within};
-
-pub(super) async fn health_when(node: &RaftNode, holds: impl Fn(&Health) -> bool) -> Health {
-    let mut health = node.health().await.unwrap();
-    let has_held = wait_for_answer(2 * SOON, async || {
-        health = node.health().await.unwrap();
-        holds(&health)
-    });
-    assert!(has_held.await, "{health:#?}");
-    health
-}
+use super::cluster;
+use crate::common::consumers::{
+    forward, has_warned, health_when, next_text, observe, stop, until_subscribed,
+};
+use crate::common::{SOON, until, within};
+use crate::setup::voters;
 
 async fn health_in_state(node: &RaftNode, state: &str) -> Health {
     health_when(node, |it| it.consumers.iter().any(|it| it.state == state)).await
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_consumer_runs_on_the_only_node_that_has_it_and_is_missed_without_one() {
     let cluster = cluster(&["a", "b"], Version::V5).await;
     let (client, mut out) = observe(cluster.url()).await;
@@ -57,12 +49,9 @@ async fn a_consumer_runs_on_the_only_node_that_has_it_and_is_missed_without_one(
     health_when(&first, |it| it.is_ok() && it.consumers.is_empty()).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_waiting_handler_is_reported_and_may_still_finish() {
-    let cluster = TestCluster::start_with(["a"], |url, name| {
-        Ok(steady(RaftNode::initialize(mqtt(url), name)).stall_timeout(Duration::from_secs(2)))
-    })
-    .await;
+    let cluster = voters(&["a"], |node| node.stall_timeout(Duration::from_secs(2))).await;
     let (node, reply) = (cluster.node("a"), tokio::sync::Notify::new());
     let consuming = node.consume("test", ["in"], async |_, _| {
         reply.notified().await;
@@ -82,7 +71,7 @@ async fn a_waiting_handler_is_reported_and_may_still_finish() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_timeout_passes_the_message_to_the_next_node() {
     let cluster = cluster(&["a", "b"], Version::V5).await;
     let ((client, mut out), node) = (observe(cluster.url()).await, cluster.node("a"));
@@ -101,21 +90,4 @@ async fn a_timeout_passes_the_message_to_the_next_node() {
     );
     forward(cluster.node("b"), &["in"]);
     assert_eq!(next_text(&mut out).await, "1");
-}
-
-#[tokio::test]
-async fn a_consumer_that_cannot_reach_its_session_is_reported_and_backs_off() {
-    let (broker, dir) = (Broker::start(), testkit::temp_dir());
-    let is_its_connect = |packet: &[u8]| packet.windows(14).any(|it| it == b"consumer-test-");
-    let path = SlowPath::hanging_up_at(broker.port(), is_its_connect, &[]);
-    let node = lone_node(mqtt(&path.url()), &dir).await;
-    forward(node.clone(), &["in"]);
-    let health = health_in_state(&node, "unreachable").await;
-    assert!(!health.is_ok() && !health.is_node_ok);
-    until(SOON, "a back-off", || {
-        node.status()
-            .trouble
-            .is_some_and(|it| it.contains("failed lately"))
-    })
-    .await;
 }

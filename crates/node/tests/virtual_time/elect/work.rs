@@ -1,6 +1,7 @@
 //! Some node works whenever one can, and presence events add up to the list.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::convert::identity;
 use std::future::pending;
 use std::io;
 use std::sync::Arc;
@@ -8,38 +9,23 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::time::Duration;
 
 use futures_util::FutureExt;
+use raft_over_mqtt::RaftNode;
 use raft_over_mqtt::presence::{PresenceChange, PresenceChanges, PresenceEvent};
 use raft_over_mqtt::testing::TestCluster;
-use raft_over_mqtt::{NodeBuilder, RaftNode};
 use testkit::{Budget, Rng, sized};
 use tokio::sync::mpsc::unbounded_channel;
 use tokio::task::JoinSet;
 
-use crate::common::{NAMES, SOON, steady, within};
-
-/// The first node has the best metric.
-fn ranked(url: &str, name: &str) -> raft_over_mqtt::Result<NodeBuilder> {
-    Ok(RaftNode::elect(url, name)?.metric(name[3..].parse().unwrap()))
-}
-
-async fn cluster(names: &[&str]) -> TestCluster {
-    TestCluster::start_with(names.iter().copied(), ranked).await
-}
-
-/// Unlike `is_leader`, this does not make the node compete.
-async fn led_by(cluster: &TestCluster, name: &str) {
-    cluster
-        .wait_until(|| cluster.node(name).status().is_leader)
-        .await;
-}
+use crate::common::{NAMES, SOON, within};
+use crate::setup::{electing, led_by};
 
 fn work_for_ever(node: &RaftNode) -> tokio::task::JoinHandle<io::Result<()>> {
     tokio::spawn(node.try_lead(async |_| pending().await))
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_best_node_leads_only_while_it_has_work() {
-    let cluster = cluster(&NAMES).await;
+    let cluster = electing(&NAMES, identity).await;
     let (best, last) = (cluster.node("gw-1"), cluster.node("gw-3"));
     let standby = work_for_ever(&last);
     led_by(&cluster, "gw-3").await;
@@ -52,16 +38,18 @@ async fn the_best_node_leads_only_while_it_has_work() {
         .unwrap();
     led_by(&cluster, "gw-3").await;
     // A program that polls competes as well.
-    cluster
-        .wait_until(|| cluster.node("gw-2").is_leader())
-        .await;
+    within(
+        SOON,
+        cluster.wait_until(|| cluster.node("gw-2").is_leader()),
+    )
+    .await;
     last.shutdown().await.unwrap();
     standby.await.unwrap().expect("a shutdown is no error");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_node_that_shuts_down_does_not_get_the_lead_back() {
-    let cluster = cluster(&NAMES[..2]).await;
+    let cluster = electing(&NAMES[..2], identity).await;
     let (idle, worker) = (cluster.node("gw-1"), cluster.node("gw-2"));
     idle.step_down(10 * SOON).await.unwrap();
     work_for_ever(&worker);
@@ -73,10 +61,9 @@ async fn a_node_that_shuts_down_does_not_get_the_lead_back() {
     led_by(&cluster, "gw-1").await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn no_work_starts_while_all_nodes_shut_down() {
-    let names = NAMES[..2].iter().copied();
-    let cluster = TestCluster::start_with(names, |url, name| ranked(url, name).map(steady)).await;
+    let cluster = electing(&NAMES[..2], identity).await;
     cluster.leader().await.put("door", "open").await.unwrap();
     let (starts, mut start) = unbounded_channel();
     for node in cluster.nodes() {
@@ -93,9 +80,9 @@ async fn no_work_starts_while_all_nodes_shut_down() {
     assert!(start.len() <= 1, "{}", start.len());
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn cancelled_work_that_keeps_another_node_waiting_is_reported() {
-    let cluster = cluster(&NAMES[..2]).await;
+    let cluster = electing(&NAMES[..2], identity).await;
     let best = cluster.node("gw-1");
     assert!(
         best.lead(async |_| pending::<()>().await)
@@ -108,10 +95,10 @@ async fn cancelled_work_that_keeps_another_node_waiting_is_reported() {
             .iter()
             .any(|it| it.level == "warn" && it.message.contains("gw-2 is waiting"))
     };
-    cluster.wait_until(has_warned).await;
+    within(SOON, cluster.wait_until(has_warned)).await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn work_can_clean_up_before_a_hand_over_and_is_cut_off_with_its_lease() {
     let patient = |url: &str, name: &str| {
         Ok(RaftNode::elect(url, name)?.election_timeout(Duration::from_secs(3)))
@@ -139,9 +126,9 @@ async fn work_can_clean_up_before_a_hand_over_and_is_cut_off_with_its_lease() {
     expect("begins").await;
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_back_off_outlasts_a_restart() {
-    let mut cluster = cluster(&NAMES[..1]).await;
+    let mut cluster = electing(&NAMES[..1], identity).await;
     for _ in 0..3 {
         let work = cluster
             .node("gw-1")
@@ -155,22 +142,22 @@ async fn the_back_off_outlasts_a_restart() {
     assert!(best.status().trouble.unwrap().contains("failed lately"));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_last_node_of_two_reports_that_it_has_lost_the_broker() {
-    let mut cluster = cluster(&NAMES[..2]).await;
+    let mut cluster = electing(&NAMES[..2], identity).await;
     let last = cluster.node("gw-1");
     let connection = last.presence_manager().watch_connection();
     cluster.kill("gw-2");
     for has_keys in [false, true] {
         let leads_alone = || last.is_leader() && last.status().voters.len() == 1;
-        cluster.wait_until(leads_alone).await;
+        within(SOON, cluster.wait_until(leads_alone)).await;
         if has_keys {
             last.put("door", "open").await.unwrap();
         }
         cluster.stop_broker().await;
-        cluster.wait_until(|| !*connection.borrow()).await;
+        within(SOON, cluster.wait_until(|| !*connection.borrow())).await;
         cluster.start_broker().await;
-        cluster.wait_until(|| *connection.borrow()).await;
+        within(SOON, cluster.wait_until(|| *connection.borrow())).await;
     }
 }
 
@@ -259,15 +246,16 @@ fn after_every_fault_some_node_works_and_events_add_up() {
     std::thread::scope(|scope| {
         for lane in 0..lanes {
             let share = budget.share(lane, lanes);
-            scope.spawn(move || testkit::runtime().block_on(strike(seed + lane, share)));
+            scope.spawn(move || strike(seed + lane, share));
         }
     });
 }
 
+#[tokio::main(flavor = "current_thread", start_paused = true)]
 async fn strike(seed: u64, budget: Budget) {
     let mut rng = Rng::with_seed(seed);
     let names = &["gw-1", "gw-2", "gw-3", "gw-4", "gw-5", "gw-6"][..rng.usize(2..=sized(3, 6))];
-    let (mut cluster, steps) = (cluster(names).await, Arc::<AtomicU64>::default());
+    let (mut cluster, steps) = (electing(names, identity).await, Arc::<AtomicU64>::default());
     let mut programs: BTreeMap<&str, Program> = names
         .iter()
         .map(|name| (*name, Program::new(cluster.node(name))))

@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use mqtt::{Event, Qos};
-use testkit::{Broker, sized};
+use testkit::sized;
 
-use crate::common::{SOON, mqtt, start_all, subscribe, until_status, voter, within};
+use crate::common::{SOON, subscribe, until_status, within};
+use crate::setup;
 
 const VALUE: usize = 1_000;
 
@@ -20,34 +21,27 @@ struct Carried {
     answers: usize,
 }
 
-#[test]
-fn three_voters() {
-    one_publish_per_append(3);
+#[tokio::test(start_paused = true)]
+async fn three_voters() {
+    one_publish_per_append(3).await;
 }
 
-#[test]
-fn five_voters() {
-    one_publish_per_append(5);
+#[tokio::test(start_paused = true)]
+async fn five_voters() {
+    one_publish_per_append(5).await;
 }
 
-#[test]
-fn seven_voters() {
-    one_publish_per_append(7);
+#[tokio::test(start_paused = true)]
+async fn seven_voters() {
+    one_publish_per_append(7).await;
 }
 
-fn one_publish_per_append(voters: usize) {
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(2)
-        .enable_all()
-        .build();
+async fn one_publish_per_append(voters: usize) {
     let puts = sized(10, 50);
-    let carried = runtime.expect("a runtime").block_on(count(voters, puts));
+    let carried = count(voters, puts).await;
     println!("{voters} voters, {puts} puts: {carried:?}");
     assert_eq!(carried.appends, puts, "one publish per append");
-    assert!(
-        carried.unicasts <= sized(puts * (voters - 1) / 2, 0),
-        "no node had to be brought up to date"
-    );
+    assert_eq!(carried.unicasts, 0, "no node had to be brought up to date");
     assert!(
         carried.answers >= puts * (voters - 1) / 2,
         "a majority acknowledged each"
@@ -55,16 +49,14 @@ fn one_publish_per_append(voters: usize) {
 }
 
 async fn count(voters: usize, puts: usize) -> Carried {
-    let mosquitto = Broker::start();
-    let dir = testkit::temp_dir();
     let names: Vec<String> = (1..=voters).map(|number| format!("gw-{number}")).collect();
-    let nodes = start_all(names.iter().map(String::as_str), |name| {
-        voter(mqtt(&mosquitto.url()), name, &dir)
-            .cluster("counted")
-            .voters(&names)
+    let names: Vec<&str> = names.iter().map(String::as_str).collect();
+    let cluster = setup::voters(&names, |node| {
+        node.cluster("counted")
             .election_timeout(Duration::from_secs(10))
     })
     .await;
+    let nodes = cluster.nodes();
     for node in &nodes {
         until_status(SOON, node, |status| status.leader.is_some()).await;
     }
@@ -74,12 +66,9 @@ async fn count(voters: usize, puts: usize) -> Carried {
         until_status(SOON, node, |status| status.applied_index >= 3).await;
     }
     let leader = nodes[0].leader().expect("a node leads");
-    let node = &nodes[names
-        .iter()
-        .position(|name| *name == leader)
-        .expect("one of ours")];
+    let node = cluster.node(&leader);
 
-    let mut listener = Listener::connect(&mosquitto.url()).await;
+    let mut listener = Listener::connect(cluster.url()).await;
     for number in 0..puts {
         node.put(format!("key-{number}"), vec![b'x'; VALUE])
             .await
@@ -129,8 +118,6 @@ impl Listener {
             match (from == leader, to) {
                 (true, "all") if message.payload.len() > VALUE => carried.appends += 1,
                 (true, "all") => {}
-                // On a busy machine, the leader rightly probes a follower that answers late.
-                (true, _) if !testkit::is_full() && message.payload.len() <= VALUE => {}
                 (true, _) => carried.unicasts += 1,
                 (false, to) if to == leader => carried.answers += 1,
                 (false, _) => {}

@@ -4,13 +4,13 @@ use assert_matches::assert_matches;
 use mqtt::{Event, Publisher, Qos};
 
 use crate::common::{Client, start};
-use crate::subscriptions::Played;
+use crate::played::Played;
 
 const PUBLISH_QOS_1: u8 = 0x32;
 const RETAINED: u8 = 0x33;
 
 async fn connected() -> (Played, Client) {
-    let (mut broker, mut options) = Played::start().await;
+    let (mut broker, mut options) = Played::start();
     // The played broker answers no ping.
     options.keep_alive = std::time::Duration::from_secs(600);
     let mut client = start(options, "client", &[]);
@@ -35,7 +35,7 @@ impl Played {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_refused_message_costs_no_session_whatever_the_code() {
     let (mut broker, mut client) = connected().await;
     for code in 0x80..=u8::MAX {
@@ -46,7 +46,7 @@ async fn a_refused_message_costs_no_session_whatever_the_code() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn only_a_refused_connect_is_a_lasting_refusal() {
     let lasting = [
         0x81, 0x82, 0x84, 0x85, 0x86, 0x87, 0x8A, 0x8C, 0x90, 0x95, 0x99, 0x9D,
@@ -56,7 +56,7 @@ async fn only_a_refused_connect_is_a_lasting_refusal() {
         let suback = [0x90, 4, 0, 1, 0, code];
         let disconnect = [0x90, 4, 0, 1, 0, 1, 0xE0, 1, code];
         for later in [None, Some(&suback[..]), Some(&disconnect[..])] {
-            let (mut broker, options) = Played::start().await;
+            let (mut broker, options) = Played::start();
             let mut client = start(options, "client", &["a"]);
             broker.answer_connect(later.map_or(code, |_| 0), &[]).await;
             if let Some(packets) = later {
@@ -76,7 +76,7 @@ async fn only_a_refused_connect_is_a_lasting_refusal() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_retained_message_is_sent_until_the_broker_takes_it() {
     let (mut broker, client) = connected().await;
     retain(&client.publisher.repeating_while(|| true), "a", "x");
@@ -86,7 +86,7 @@ async fn a_retained_message_is_sent_until_the_broker_takes_it() {
 }
 
 /// The copy of the last message is due after all others would be.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn no_copy_follows_a_newer_message_or_its_session() {
     let (mut broker, mut client) = connected().await;
     let repeating = client.publisher.repeating_while(|| true);
@@ -113,7 +113,7 @@ async fn no_copy_follows_a_newer_message_or_its_session() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_throttled_last_message_is_tried_again_before_the_goodbye() {
     let (mut broker, client) = connected().await;
     retain(&client.publisher.repeating_while(|| true), "a", "offline");

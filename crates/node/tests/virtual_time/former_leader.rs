@@ -3,10 +3,12 @@
 use std::time::Duration;
 
 use raft_over_mqtt::kv::Kv;
+use raft_over_mqtt::testing::TestCluster;
 use raft_over_mqtt::{Client, Error};
-use testkit::{Broker, Cable, temp_dir, wait_for_answer};
+use testkit::wait_for_answer;
 
-use crate::common::{NAMES, SOON, STEADY_LEASE, mqtt, start_all, until, voter, within};
+use crate::common::{NAMES, SOON, mqtt, until, within};
+use crate::setup::voters;
 
 /// Starts a write that cannot succeed yet, and drops it.
 async fn give_up(kv: Kv, key: &'static str) {
@@ -15,19 +17,10 @@ async fn give_up(kv: Kv, key: &'static str) {
     write.await.unwrap_err();
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn only_an_unfenced_write_that_is_still_awaited_outlasts_a_failover() {
-    let (broker, dir) = (Broker::start(), temp_dir());
-    let cable = Cable::to(broker.port()).await;
-    let nodes = start_all(NAMES, |name| {
-        let url = if name == NAMES[0] {
-            cable.url()
-        } else {
-            broker.url()
-        };
-        voter(mqtt(&url), name, &dir).election_timeout(STEADY_LEASE)
-    })
-    .await;
+    let cluster = voters(&NAMES, |node| node.election_timeout(Duration::from_secs(3))).await;
+    let (nodes, link) = (cluster.nodes(), cluster.link(NAMES[0]));
     let (old, other) = (&nodes[0], &nodes[1]);
     assert!(wait_for_answer(SOON, async || old.transfer(Some(NAMES[0])).await.is_ok()).await);
     let leadership = within(SOON, old.leadership()).await.unwrap();
@@ -37,12 +30,12 @@ async fn only_an_unfenced_write_that_is_still_awaited_outlasts_a_failover() {
     let relayed = {
         let ((ours, theirs), node) = (tokio::net::UnixStream::pair().unwrap(), old.clone());
         tokio::spawn(async move { node.serve_client(theirs).await });
-        Client::through_node(ours, mqtt(&cable.url()), "raft", "default", None, SOON)
+        Client::through_node(ours, mqtt(link.url()), "raft", "default", None, SOON)
             .await
             .unwrap()
     };
 
-    cable.cut();
+    link.stall();
     let failover = async {
         give_up(old.kv(), "dropped").await;
         #[cfg(unix)]
@@ -54,7 +47,7 @@ async fn only_an_unfenced_write_that_is_still_awaited_outlasts_a_failover() {
         for key in ["fenced", "plain", "dropped", "relayed"] {
             other.put(key, "new").await.unwrap();
         }
-        cable.mend();
+        link.resume();
     };
     let (refused, applied, ()) = tokio::join!(
         fenced.put("fenced", "old"),
@@ -83,20 +76,20 @@ async fn only_an_unfenced_write_that_is_still_awaited_outlasts_a_failover() {
     assert_eq!(fenced.get_str("fenced").await.unwrap().unwrap(), "new");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_client_does_not_send_a_dropped_write_after_it_reconnects() {
-    let (broker, dir) = (Broker::start(), temp_dir());
-    let cable = Cable::to(broker.port()).await;
-    let node = voter(mqtt(&broker.url()), NAMES[0], &dir).voters([NAMES[0]]);
-    let node = node.start().await.unwrap();
-    let client = Client::connect(mqtt(&cable.url()), "raft", "default", None, SOON);
+    let mut cluster = TestCluster::start(["a"]).await;
+    cluster.add_machine("client");
+    let (node, link) = (cluster.node("a"), cluster.link("client"));
+    let client = Client::connect(mqtt(link.url()), "raft", "default", None, SOON);
     let client = client.await.unwrap();
     let kv = client.kv();
     kv.put("first", "").await.unwrap();
-    cable.disconnect();
+    link.stall();
+    link.reset();
     until(SOON, "the disconnect", || !client.is_connected()).await;
     give_up(kv.clone(), "dropped").await;
-    cable.mend();
+    link.resume();
     kv.put("last", "").await.unwrap();
     assert_eq!(node.get("dropped").await.unwrap(), None);
 }

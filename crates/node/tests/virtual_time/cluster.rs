@@ -1,32 +1,21 @@
-//! Nodes in one process on a real broker: what a user of the library sees.
+//! A cluster with a fixed list of voters, from its first start to a restart.
 
-use std::time::Duration;
+use raft_over_mqtt::RaftNode;
+use raft_over_mqtt::testing::TestCluster;
 
-use raft_over_mqtt::{RaftNode, broker::EmbeddedBroker};
-use testkit::TempDir;
-
-use crate::common::{NAMES, mqtt, start_all, until_status, voter};
-
-/// Long enough for anything that works at all, on a busy machine.
-const SOON: Duration = Duration::from_secs(20);
-
-async fn start(url: &str, dir: &TempDir) -> Vec<RaftNode> {
-    start_all(NAMES, |name| {
-        let metric = f64::from(name.as_bytes()[name.len() - 1] - b'0');
-        voter(mqtt(url), name, dir)
-            .cluster("plant-a")
-            .metric(metric)
-    })
-    .await
-}
+use crate::common::{NAMES, SOON, mqtt, until_status};
+use crate::setup::metric;
 
 /// Three nodes that know only a broker's address agree on one leader and one state; the state
 /// outlives all of them.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn three_nodes_agree() {
-    let broker = EmbeddedBroker::start().await.expect("a broker");
-    let dir = TempDir::new().expect("a directory");
-    let nodes = start(&broker.url(), &dir).await;
+    let mut cluster = TestCluster::start_with(NAMES, |url, name| {
+        let node = RaftNode::initialize(mqtt(url), name);
+        Ok(node.cluster("plant-a").metric(metric(name)))
+    })
+    .await;
+    let nodes = cluster.nodes();
     for node in &nodes {
         until_status(SOON, node, |status| status.leader.is_some()).await;
     }
@@ -53,7 +42,9 @@ async fn three_nodes_agree() {
     for node in nodes {
         node.shutdown().await.expect("a clean end");
     }
-    let nodes = start(&broker.url(), &dir).await;
-    let value = nodes[1].get("door").await.expect("a read");
+    for name in NAMES {
+        cluster.restart(name).await;
+    }
+    let value = cluster.node("gw-2").get("door").await.expect("a read");
     assert_eq!(value, Some("open 2".into()));
 }

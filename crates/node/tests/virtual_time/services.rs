@@ -3,10 +3,11 @@
 use std::sync::Mutex;
 use std::time::Duration;
 
-use raft_over_mqtt::{Candidacy, Candidate, Client, Failover, Order, Outcome};
-use testkit::Broker;
+use raft_over_mqtt::{Candidacy, Candidate, Client, Failover, Order, Outcome, RaftNode};
 
-use crate::common::{SOON, mqtt, until, voter, within};
+use raft_over_mqtt::testing::TestCluster;
+
+use crate::common::{NAMES, SOON, mqtt, until, within};
 
 /// Notes the end of a work, also when its future is dropped.
 struct Work<'a>(&'a Mutex<String>, char);
@@ -17,12 +18,10 @@ impl Drop for Work<'_> {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_work_ends_before_it_begins_on_the_next_candidate() {
-    let (broker, dir) = (Broker::start(), testkit::temp_dir());
-    let node = voter(mqtt(&broker.url()), "gw-1", &dir).voters(["gw-1"]);
-    let node = node.start().await.expect("the node starts");
-    let (kv, log) = (node.kv(), &Mutex::new(String::new()));
+    let cluster = TestCluster::start(["gw-1"]).await;
+    let (kv, log) = (cluster.node("gw-1").kv(), &Mutex::new(String::new()));
     let [a, b] = ["a", "b"].map(|machine| Candidate::new(Candidacy::new(machine)));
     // A capital letter is a start, and a small one an end.
     let stand = |candidate, letter: char| {
@@ -59,12 +58,13 @@ async fn the_work_ends_before_it_begins_on_the_next_candidate() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_ttl_of_elections_follows_the_failover_time_of_a_node_or_client() {
-    let (broker, dir) = (Broker::start(), testkit::temp_dir());
-    let (mqtt, secs) = (mqtt(&broker.url()), Duration::from_secs);
-    let node = voter(mqtt.clone(), "gw-1", &dir).failover(secs(20));
-    let node = node.start().await.expect("the node starts");
+    let secs = Duration::from_secs;
+    let mut cluster = TestCluster::new(NAMES, move |url, name| {
+        Ok(RaftNode::initialize(mqtt(url), name).failover(secs(20)))
+    });
+    let (node, mqtt) = (cluster.restart("gw-1").await, mqtt(cluster.url()));
     assert_eq!(node.kv().election_ttl(), secs(13));
     let slow = mqtt.clone().failover(Failover::new(secs(40)).unwrap());
     for (mqtt, ttl) in [(slow, 26), (mqtt, 5)] {
@@ -73,11 +73,10 @@ async fn the_ttl_of_elections_follows_the_failover_time_of_a_node_or_client() {
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn work_that_keeps_panicking_lets_others_come_first() {
-    let (broker, dir) = (Broker::start(), testkit::temp_dir());
-    let node = voter(mqtt(&broker.url()), "gw-1", &dir).voters(["gw-1"]);
-    let kv = node.start().await.expect("the node starts").kv();
+    let cluster = TestCluster::start(["gw-1"]).await;
+    let kv = cluster.node("gw-1").kv();
     let candidate = Candidate::new(Candidacy::new("a"));
     let stand = || {
         let (kv, candidate) = (kv.clone(), candidate.clone());

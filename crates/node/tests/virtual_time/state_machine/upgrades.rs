@@ -5,10 +5,12 @@ use std::process::Command;
 use raft_over_mqtt::RaftNode;
 use raft_over_mqtt::state_machine::{Fault, Replicated, StateMachine};
 use raft_over_mqtt::testing::TestCluster;
-use testkit::{Broker, wait_for_answer};
+use testkit::wait_for_answer;
 
-use super::{fault, open};
+use super::fault;
+use crate::common::machines::open;
 use crate::common::{NAMES, SOON, start_all};
+use crate::setup::broker;
 
 /// Accepts amounts up to `LIMIT`, which was 100 in version 1.
 #[derive(Default, serde::Serialize, serde::Deserialize)]
@@ -32,7 +34,7 @@ impl<const V: u32, const LIMIT: u32, const KNOWS_EARLIER: bool> StateMachine
     }
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_new_version_needs_the_earlier_rules_until_its_first_snapshot() {
     let cluster = TestCluster::start(["a"]).await;
     let kv = cluster.node("a").kv();
@@ -48,7 +50,7 @@ async fn a_new_version_needs_the_earlier_rules_until_its_first_snapshot() {
     assert_eq!(open_without().await.unwrap().submit(1).await.unwrap(), 141);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_log_with_the_digests_of_a_wrong_copy_is_repaired() {
     type Right = Replicated<Account<1, 100>>;
     let cluster = TestCluster::start(["a"]).await;
@@ -82,10 +84,10 @@ async fn a_log_with_the_digests_of_a_wrong_copy_is_repaired() {
 }
 
 /// The recording has the default directories of three killed nodes of `elect`, after 1,500 commands.
-#[tokio::test(flavor = "multi_thread")]
+#[tokio::test(start_paused = true)]
 async fn the_machine_and_keys_that_a_release_stored_open() {
     testkit::require!(testkit::program_or_skip("tar"));
-    let (broker, dir) = (Broker::start(), testkit::temp_dir());
+    let (broker, dir) = (broker(), testkit::temp_dir());
     let archive = concat!(
         env!("CARGO_MANIFEST_DIR"),
         "/../mqraft/tests/released/9175263/elect.tar.gz"
