@@ -6,7 +6,6 @@ use mqtt::rt::Simulation;
 use mqtt::{Options, Version};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio::sync::mpsc;
-
 use tokio::time::timeout;
 
 use crate::common::{DEADLINE, options};

@@ -542,3 +542,46 @@ async fn a_shorter_session_expiry_is_reported() {
     let event = tokio::time::timeout(DEADLINE, events.next()).await.unwrap();
     assert_matches!(event, Some(Event::ShorterExpiry(time)) if time.as_secs() == 2);
 }
+
+#[tokio::test(start_paused = true)]
+async fn an_acknowledgement_waits_until_the_broker_has_accepted_earlier_publishes() {
+    let connack_and_message = [0x20, 2, 0, 0, 0x32, 5, 0, 1, b'a', 0, 7];
+    let (publisher, mut events, mut socket) =
+        persistent_session(Version::V311, &connack_and_message).await;
+    assert_matches!(events.next().await, Some(Event::Message(_)));
+    publisher
+        .publish("b", "".into(), mqtt::Qos::AtLeastOnce, false)
+        .unwrap();
+    publisher.acknowledge(7);
+    let mut publish = [0; 7];
+    socket.read_exact(&mut publish).await.unwrap();
+    let early = tokio::time::timeout(Duration::from_secs(1), socket.read_u8()).await;
+    assert!(early.is_err(), "{early:?}");
+    socket
+        .write_all(&[0x40, 2, publish[5], publish[6]])
+        .await
+        .unwrap();
+    assert_eq!(socket.read_u32().await.unwrap(), 0x4002_0007, "PUBACK");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_session_that_lasts_resets_the_back_off() {
+    let (mut broker, options) = Played::start();
+    let shortest = options.backoff_min;
+    let mut client = start(options, "client", &[]);
+    let mut pause_after = async |session: Duration| {
+        broker.accept(&[]).await;
+        client.connected().await;
+        tokio::time::sleep(session).await;
+        broker.socket = None;
+        match client.event().await {
+            Event::Disconnected { retry_in, .. } => retry_in,
+            other => panic!("{other:?}"),
+        }
+    };
+    for _ in 0..4 {
+        pause_after(Duration::ZERO).await;
+    }
+    assert!(pause_after(Duration::ZERO).await > shortest);
+    assert!(pause_after(Duration::from_secs(2)).await <= shortest);
+}

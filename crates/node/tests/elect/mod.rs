@@ -3,7 +3,6 @@
 mod events;
 mod keys;
 mod surroundings;
-
 mod writer;
 
 use std::future::pending;

@@ -6,7 +6,6 @@ mod consumer;
 mod counter;
 #[cfg(unix)]
 mod faults;
-
 #[cfg(unix)]
 mod load;
 #[cfg(unix)]

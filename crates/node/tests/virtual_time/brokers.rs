@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use raft_over_mqtt::{Client, KeyRing, Mqtt};
 
-use crate::common::{NAMES, SOON, mqtt, until_status};
-use crate::common::{start_all, voter};
+use crate::common::{NAMES, SOON, mqtt, start_all, until_status, voter};
 use crate::setup::broker;
 
 /// A broker that was down from the beginning is no obstacle, nor is one that each node reaches by a path

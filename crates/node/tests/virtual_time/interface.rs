@@ -11,8 +11,7 @@ use raft_over_mqtt::testing::TestCluster;
 use raft_over_mqtt::{Client, Error, RaftNode};
 use testkit::{TempDir, Text};
 
-use crate::common::voter;
-use crate::common::{SOON, mqtt, until, until_status, within};
+use crate::common::{SOON, mqtt, until, until_status, voter, within};
 use crate::setup::broker;
 
 /// At its first start a cluster says which voters it waits for, to a node's owner and to a client.
@@ -245,4 +244,26 @@ async fn a_remote_still_reads_writes_and_asks_nodes() {
     assert!(status.is_some());
     remote.save_snapshot(None, false).await.expect("saved");
     remote.close().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn changed_tags_are_a_presence_event() {
+    let cluster = TestCluster::start(["a", "b"]).await;
+    let presence = cluster.node("a").presence_manager();
+    until(SOON, "both nodes", || presence.active_nodes_count() == 2).await;
+    let changes = presence.changes();
+    cluster
+        .node("b")
+        .set_tags([("site", "north")])
+        .await
+        .unwrap();
+    let has_tag = changes.any(|change| {
+        ready(match change {
+            PresenceChange::Event(PresenceEvent::Changed(it)) => {
+                it.tags.get("site") == Some("north")
+            }
+            _ => false,
+        })
+    });
+    assert!(within(SOON, has_tag).await);
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::select_all;
 use raft_over_mqtt::testing::TestCluster;
-use raft_over_mqtt::{Leadership, LeadershipToken, RaftNode};
+use raft_over_mqtt::{Error, Leadership, LeadershipToken, RaftNode};
 use tokio::time::Instant;
 
 use crate::common::{NAMES, SOON, until, within};
@@ -207,4 +207,29 @@ async fn waiting_ends_with_the_node() {
     nodes[(n + 1) % 3].shutdown().await.expect("it ends");
     assert!(within(SOON, waiting).await.expect("no panic").is_err());
     drop(held);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_lost_guard_stays_lost_when_its_node_leads_again() {
+    let (_cluster, nodes) = start(LEASE).await;
+    let (n, old) = leadership(&nodes).await;
+    for to in [(n + 1) % 3, n] {
+        // The first transfer may time out, because the guard is kept.
+        let _ = nodes[n].transfer(Some(NAMES[to])).await;
+        drop(within(SOON, nodes[to].leadership()).await.unwrap());
+    }
+    assert!(nodes[n].is_leader());
+    assert!(!old.is_held() && old.is_stop_requested());
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_keys_of_a_dropped_guard_refuse_writes() {
+    let (_cluster, nodes) = start(LEASE).await;
+    let (n, held) = leadership(&nodes).await;
+    let kv = held.kv();
+    kv.put("door", "open").await.unwrap();
+    drop(held);
+    let late = kv.put("door", "shut").await;
+    assert!(matches!(late, Err(Error::LeadershipLost)), "{late:?}");
+    assert!(nodes[n].is_leader());
 }

@@ -497,3 +497,14 @@ async fn a_barrier_opens_where_the_last_to_come_went_on_too_soon() {
     kv.transact(come).await.expect("it came");
     soon(waits).await.expect("no panic").expect("open");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_dropped_session_ends_long_before_its_ttl() {
+    let cluster = TestCluster::start(NAMES).await;
+    let kv = cluster.client().await.kv();
+    let session = Session::begin(&kv, SOON * 10).await.expect("a session");
+    let put = kv.put_with("here", "yes", Some(session.lease())).await;
+    put.expect("written");
+    drop(session);
+    in_line(&kv, "here", 0).await;
+}

@@ -10,8 +10,7 @@ use raft_over_mqtt::testing::TestCluster;
 use tokio::sync::oneshot;
 
 use crate::common::{NAMES, SOON, mqtt, until, within};
-use crate::setup::electing;
-use crate::setup::metric;
+use crate::setup::{electing, metric};
 
 /// Makes this node compete, and waits until it leads.
 async fn take_lead(cluster: &TestCluster, name: &str) {

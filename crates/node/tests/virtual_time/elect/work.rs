@@ -15,6 +15,7 @@ use raft_over_mqtt::testing::TestCluster;
 use testkit::{Budget, Rng, sized};
 use tokio::sync::mpsc::unbounded_channel;
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 
 use crate::common::{NAMES, SOON, within};
 use crate::setup::{electing, led_by};
@@ -124,6 +125,33 @@ async fn work_can_clean_up_before_a_hand_over_and_is_cut_off_with_its_lease() {
     }
     cluster.cut_off(cluster.leader().await.name());
     expect("begins").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn failed_work_starts_again_only_after_a_pause() {
+    let cluster = electing(&NAMES[..1], identity).await;
+    let node = cluster.node("gw-1");
+    let fail = || node.try_lead(async |_| Err(io::Error::other("no port")));
+    within(SOON, fail()).await.unwrap_err();
+    let failed = Instant::now();
+    within(SOON, fail()).await.unwrap_err();
+    assert!(failed.elapsed() >= Duration::from_millis(250));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_shutdown_waits_ten_seconds_for_work_that_does_not_stop() {
+    let cluster = electing(&NAMES[..1], identity).await;
+    let (node, (starts, mut start)) = (cluster.node("gw-1"), unbounded_channel());
+    let work = tokio::spawn(node.try_lead(async move |leadership| {
+        starts.send(()).unwrap();
+        leadership.stop_requested().await;
+        pending::<io::Result<()>>().await
+    }));
+    within(SOON, start.recv()).await;
+    let asked = Instant::now();
+    within(SOON, node.shutdown()).await.unwrap();
+    assert_eq!(asked.elapsed().as_secs(), 10);
+    within(SOON, work).await.unwrap().unwrap();
 }
 
 #[tokio::test(start_paused = true)]

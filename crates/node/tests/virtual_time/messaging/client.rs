@@ -1,9 +1,12 @@
 //! `Messaging`: publishing, subscribing, the Last Will and closing.
 
+use std::time::Duration;
+
 use futures_util::future::try_join_all;
 use raft_over_mqtt::messaging::{LastWill, Properties, PublishOptions, Qos};
 use raft_over_mqtt::testing::TestCluster;
 use raft_over_mqtt::{Error, ErrorKind, Version};
+use tokio::time::sleep;
 
 use crate::common::consumers::{next_text, observe};
 use crate::common::{SOON, mqtt, until, within};
@@ -135,4 +138,32 @@ async fn close_does_not_wait_for_a_broker_that_is_away() {
     let writer = mqtt(broker.url()).messaging();
     let (sent, ()) = tokio::join!(biased; writer.publish("out", ""), within(SOON, writer.close()));
     assert!(matches!(sent, Err(Error::Closed)), "{sent:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn publishes_that_a_reset_cuts_off_are_sent_again_in_order() {
+    let broker = broker();
+    let (link, (_observer, mut out)) = (broker.link("a"), observe(broker.url()).await);
+    let client = mqtt(link.url()).messaging();
+    client.publish("connect", "").await.unwrap();
+    link.set_round_trip(Duration::from_millis(100));
+    let publishes = try_join_all(["1", "2", "3"].map(|it| client.publish("out", it)));
+    let (sent, ()) = tokio::join!(within(SOON, publishes), async {
+        sleep(Duration::from_millis(10)).await;
+        link.reset();
+    });
+    sent.unwrap();
+    for expected in ["1", "2", "3"] {
+        assert_eq!(next_text(&mut out).await, expected);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_subscription_outlasts_a_reconnect() {
+    let broker = broker();
+    let link = broker.link("a");
+    let (client, mut out) = observe(link.url()).await;
+    link.reset();
+    within(SOON, client.publish("out", "again")).await.unwrap();
+    assert_eq!(next_text(&mut out).await, "again");
 }

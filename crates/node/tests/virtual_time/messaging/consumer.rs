@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raft_over_mqtt::messaging::{PublishOptions, Qos};
+use raft_over_mqtt::messaging::{Output, PublishOptions, Qos};
 use raft_over_mqtt::{ErrorKind, RaftNode, Version};
 use testkit::{sized, wait_for_answer};
 use tokio::sync::{mpsc, oneshot};
@@ -214,4 +214,28 @@ async fn a_backlog_beyond_the_buffer_arrives_once_and_in_order() {
             }
         } => {}
     }
+}
+
+/// The test stops polling the consumer, as a blocked thread would. The consumer's own connection stays up.
+#[tokio::test(start_paused = true)]
+async fn an_output_refuses_to_publish_once_the_lease_has_ended() {
+    let mut cluster = cluster(&["a", "b"], Version::V5).await;
+    let node = cluster.node("a");
+    let (outputs, mut output) = mpsc::unbounded_channel::<Output>();
+    let mut consuming = std::pin::pin!(node.consume("test", ["in"], async |_, out| {
+        outputs.send(out).unwrap();
+        std::future::pending::<raft_over_mqtt::Result<()>>().await
+    }));
+    let out = tokio::select! {
+        ended = &mut consuming => panic!("{ended:?}"),
+        out = async {
+            until_subscribed(&node, &["in"]).await;
+            node.messaging().publish("in", "1").await.unwrap();
+            within(SOON, output.recv()).await.unwrap()
+        } => out,
+    };
+    out.publish("out", "in time").await.unwrap();
+    cluster.kill("b");
+    until(SOON, "the end of the lease", || !node.is_leader()).await;
+    out.publish("out", "late").await.unwrap_err();
 }

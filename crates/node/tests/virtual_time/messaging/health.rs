@@ -91,3 +91,17 @@ async fn a_timeout_passes_the_message_to_the_next_node() {
     forward(cluster.node("b"), &["in"]);
     assert_eq!(next_text(&mut out).await, "1");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_message_that_is_too_large_counts_as_lost() {
+    let cluster = cluster(&["a"], Version::V5).await;
+    let node = cluster.node("a");
+    forward(node.clone(), &["in"]);
+    until_subscribed(&node, &["in"]).await;
+    node.messaging()
+        .publish("in", vec![0; 17 << 20])
+        .await
+        .unwrap();
+    let health = health_when(&node, |it| it.consumers.iter().any(|it| it.lost > 0)).await;
+    assert_eq!((health.is_ok(), health.consumers[0].lost), (false, 1));
+}

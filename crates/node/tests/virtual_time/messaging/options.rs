@@ -1,5 +1,7 @@
 //! The options of a consumer.
 
+use std::time::Duration;
+
 use raft_over_mqtt::messaging::{ConsumeOptions, PublishOptions};
 use raft_over_mqtt::{ErrorKind, Result, Version};
 use serde_json::Value;
@@ -10,6 +12,7 @@ use crate::common::consumers::{
     count, next_text, observe, send, stop, until_subscribed, until_total,
 };
 use crate::common::{SOON, within};
+use crate::setup::follower;
 
 #[tokio::test(start_paused = true)]
 async fn a_bad_message_in_a_batch_becomes_a_dead_letter_and_its_writes_are_discarded() {
@@ -144,5 +147,42 @@ async fn a_conflict_runs_the_handler_again_and_uses_no_attempt() {
             node.messaging().publish("in", "1").await.unwrap();
             until_total(&node, "0 rivals").await;
         } => {}
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_committed_message_is_skipped_if_its_acknowledgement_was_lost() {
+    let cluster = cluster(&["a"], Version::V5).await;
+    let (node, link) = (cluster.node("a"), cluster.link("a"));
+    let (client, _) = observe(cluster.url()).await;
+    link.set_round_trip(Duration::from_millis(100));
+    let (_, mut batches) = count(node.clone(), ConsumeOptions::default().exactly_once(true));
+    until_subscribed(&node, &["in"]).await;
+    client.publish("in", "1").await.unwrap();
+    // A lone node commits without the broker, so the acknowledgement is still on its way.
+    until_total(&node, "1").await;
+    link.reset();
+    client.publish("in", "2").await.unwrap();
+    for expected in ["1", "2"] {
+        let batch = within(SOON, batches.recv()).await.unwrap();
+        assert_eq!(Vec::from_iter(batch.iter().map(|it| it.text())), [expected]);
+    }
+    until_total(&node, "2").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_leads_again_begins_with_the_retained_state_again() {
+    let cluster = cluster(&["a", "b"], Version::V5).await;
+    let (client, _) = observe(cluster.url()).await;
+    let retain = PublishOptions::default().retain(true);
+    client.publish_with("in", "state", retain).await.unwrap();
+    let options = ConsumeOptions::default().retained(true);
+    let (first, second) = (cluster.leader().await, follower(&cluster).await);
+    let mut batches = [&first, &second].map(|it| count(it.clone(), options.clone()).1);
+    for (turn, next) in [&second, &first, &second].into_iter().enumerate() {
+        let batch = within(SOON, batches[turn % 2].recv()).await.unwrap();
+        assert_eq!((&*batch[0].text(), batch[0].retained), ("state", true));
+        until_total(&first, &(turn + 1).to_string()).await;
+        first.transfer(Some(next.name())).await.unwrap();
     }
 }
