@@ -14,7 +14,7 @@ SHORT, LONG = 60, 1800
 PANIC = re.compile(r"panicked at (\S+?):\d+:\d+:\n(.*)")
 
 
-RAFT, REPLICA, STORE, MQTT = (Path("crates", name) for name in ("raft", "replica", "store", "mqtt"))
+RAFT, REPLICA, STORE, MQTT, NODE = (Path("crates", name) for name in ("raft", "replica", "store", "mqtt", "node"))
 PROTOCOL, SERVICE, INTEGRATIONS = (Path("crates", name) for name in ("protocol", "service", "integrations"))
 
 
@@ -36,6 +36,9 @@ class Suite:
     targets: tuple[str, ...] = ()  # Those to run, if not all.
 
 
+# Leaves out the tests in real time, which a busy machine can fail without any mutant.
+VIRTUAL_TIME = ("--test", "virtual_time")
+
 # The tests that can notice a mutant of a crate. For any other crate, they are all of its own.
 SUITES = {
     RAFT: [
@@ -48,7 +51,8 @@ SUITES = {
     SERVICE: [Suite(SERVICE)],
     INTEGRATIONS: [Suite(INTEGRATIONS)],
     STORE: [Suite(STORE, ("--tests",), ("store", "recovery"))],
-    MQTT: [Suite(MQTT)],
+    MQTT: [Suite(MQTT, VIRTUAL_TIME), Suite(NODE, VIRTUAL_TIME)],
+    NODE: [Suite(NODE, VIRTUAL_TIME)],
 }
 
 
@@ -58,7 +62,7 @@ def suites(scratch: Scratch, mutant: Mutant) -> list[Suite]:
     homes = {crate for crate in homes if mutant.killer.startswith(f"{crate.name} ")} or homes
     crates = sorted(scratch.crates(mutant) | homes)
     found = dict.fromkeys(suite for crate in crates for suite in SUITES.get(crate, [Suite(crate, ("--tests",))]))
-    return sorted(found, key=lambda suite: suite.crate not in homes)
+    return sorted(found, key=lambda it: (not mutant.killer.startswith(f"{it.crate.name} "), it.crate not in homes))
 
 
 def scripts(scratch: Scratch, mutant: Mutant, options: Namespace) -> Verdict:
@@ -116,19 +120,19 @@ def stress(scratch: Scratch, mutant: Mutant, options: Namespace) -> Verdict:
 
 
 def sites(scratch: Scratch, mutant: Mutant, options: Namespace) -> Verdict:
-    if scratch.crates(mutant) <= {RAFT, STORE, MQTT}:
+    if scratch.crates(mutant) <= {RAFT, STORE, MQTT, NODE}:
         return Verdict()
     return simulate(scratch, mutant, "sites", ["--sites"], options.sites, options)
 
 
 def plant(scratch: Scratch, mutant: Mutant, options: Namespace) -> Verdict:
-    if scratch.crates(mutant) <= {RAFT, STORE, MQTT}:
+    if scratch.crates(mutant) <= {RAFT, STORE, MQTT, NODE}:
         return Verdict()
     return simulate(scratch, mutant, "plant", ["--plant"], options.sites, options)
 
 
 def simulation(scratch: Scratch, mutant: Mutant, options: Namespace) -> Verdict:
-    if scratch.crates(mutant) == {MQTT}:
+    if scratch.crates(mutant) <= {MQTT, NODE}:
         return Verdict()
     return simulate(scratch, mutant, "simulation", [], options.seeds, options)
 

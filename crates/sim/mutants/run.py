@@ -12,9 +12,9 @@ is tried first, and then five kinds in this order:
 
     scripts      golden scripts, hostile peers and the tests of the crates that could notice
     stress       the seeded storm of crates/raft/tests/cluster/stress.rs
-    sites        the simulator's clusters that are founded apart and meet: not for raft, store and mqtt
+    sites        the simulator's clusters that are founded apart and meet: not for raft, store, mqtt and node
     plant        its machines with programs, power cuts, new disks and old images: likewise
-    simulation   a bounded campaign of crates/sim, which has its own brokers and sessions: not for crates/mqtt
+    simulation   a bounded campaign of crates/sim, which has its own brokers and sessions: not for mqtt and node
 
 A killer counts only if the same command passes with no mutant switched on.
 The exit code is 0 if every mutant applies, builds and is killed.
