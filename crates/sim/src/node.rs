@@ -496,6 +496,7 @@ impl World {
                 let plotted = self.plot.is_some();
                 let before = plotted.then(|| replica.role());
                 let effects = replica.step(inputs, environment);
+                self.trace.mix_step(replica, &effects);
                 let after = plotted.then(|| replica.role());
                 self.observe(host, &effects);
                 if let Some(Some(role)) = after.filter(|_| after != before) {

@@ -1,19 +1,27 @@
 //! What happened, in words: one line an event, only where tracing is on.
 
+use std::fmt::{self, Write};
+
 use bytes::Bytes;
 use raft::message::{Body, Message};
-use replica::{HEADER, Publish};
+use replica::{Effect, HEADER, Publish, Replica};
 
 /// Prints lines if it is on, and keeps a fingerprint of the run in any case.
 #[derive(Debug, Default)]
 pub(crate) struct Trace {
     on: bool,
     fingerprint: u64,
+    /// Whether the fingerprint covers every effect, which is slower. scripts/fingerprints.sh asks for that.
+    covers_effects: bool,
 }
 
 impl Trace {
     pub(crate) fn new(on: bool) -> Trace {
-        Trace { on, fingerprint: 0 }
+        Trace {
+            on,
+            fingerprint: 0,
+            covers_effects: std::env::var_os("MQRAFT_FINGERPRINTS").is_some(),
+        }
     }
 
     /// One line at a true time, with its subject.
@@ -30,8 +38,45 @@ impl Trace {
         self.fingerprint = self.fingerprint.rotate_left(23);
     }
 
+    /// Mixes in all that a runtime sees of a node after a step.
+    pub(crate) fn mix_step(&mut self, node: &Replica, effects: &[Effect]) {
+        if !self.covers_effects {
+            return;
+        }
+        for effect in effects {
+            match effect {
+                // Most effects are frames, and formatting their bytes is slow.
+                Effect::Publish(publish) => {
+                    self.mix_bytes(&publish.payload);
+                    self.mix_debug(Publish {
+                        payload: Bytes::new(),
+                        ..publish.clone()
+                    });
+                }
+                other => self.mix_debug(other),
+            }
+        }
+        let leases = (node.lease(), node.finishing_lease(), node.held_epoch());
+        self.mix_debug((node.next_deadline(), leases));
+    }
+
+    fn mix_debug(&mut self, value: impl fmt::Debug) {
+        write!(self, "{value:?}").expect("mixing cannot fail");
+    }
+
+    fn mix_bytes(&mut self, bytes: &[u8]) {
+        self.mix(crc32fast::hash(bytes).into());
+    }
+
     pub(crate) fn fingerprint(&self) -> u64 {
         self.fingerprint
+    }
+}
+
+impl Write for Trace {
+    fn write_str(&mut self, text: &str) -> fmt::Result {
+        text.bytes().for_each(|byte| self.mix(byte.into()));
+        Ok(())
     }
 }
 

@@ -12,6 +12,7 @@ mod direct;
 mod electing;
 mod export;
 mod failover;
+mod fingerprint;
 mod fleet;
 mod formation;
 mod frames;

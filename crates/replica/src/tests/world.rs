@@ -20,6 +20,7 @@ use protocol::wire::{
 use raft::{Durable, NodeKey, Persist, Time};
 
 use super::delays::{Delays, sender};
+use super::fingerprint::Fingerprint;
 use super::throttle::Throttle;
 use crate::client::requests::Token;
 use crate::formation::Lobby;
@@ -73,6 +74,7 @@ pub(super) struct World {
     pub(super) throttle: Option<Throttle>,
     seeds: u16,
     tokens: u64,
+    fingerprint: Fingerprint,
 }
 
 pub(super) struct Node {
@@ -170,6 +172,7 @@ impl World {
             throttle: None,
             seeds: 0,
             tokens: 0,
+            fingerprint: Fingerprint::new(),
         }
     }
 
@@ -514,6 +517,7 @@ impl World {
                 break;
             }
             let effects = node.replica.step(std::mem::take(&mut inputs), environment);
+            self.fingerprint.mix_step(&node.replica, &effects);
             let removed = Effect::Event(Event::Stop(StopReason::Removed));
             let stopped_at = effects.iter().position(|effect| *effect == removed);
             let is_last = stopped_at.is_none_or(|at| at + 1 == effects.len());
