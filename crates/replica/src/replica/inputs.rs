@@ -170,9 +170,7 @@ impl Replica {
     fn on_disconnected(&mut self, link: Link) {
         self.board.born.close(link);
         self.lobby.on_cut_off(link);
-        // The leader of another cluster goes on as soon as it sees this node's will.
-        let is_contested = self.split_brain.has_foreign_nodes();
-        let lease = self.lease().filter(|_| !is_contested);
+        let lease = self.lease_after_disconnect();
         if !self.live.close(link) {
             return;
         }

@@ -21,6 +21,7 @@ mod consensus;
 mod direct;
 mod disk;
 mod ephemeral;
+mod exclusivity;
 mod identity;
 mod inputs;
 mod interface;

@@ -22,7 +22,7 @@ use protocol::name::Name;
 use protocol::wire::{
     Answer, Body, GatherHint, MAX_VALUE, Operation, Reply, Request, Write, command,
 };
-use raft::{ClientId, LeaseEpoch, ReadId, Refusal, RequestNumber, Role};
+use raft::{ClientId, ReadId, Refusal, RequestNumber, Role};
 
 use crate::client::requests::older_leader;
 use crate::replica::{Effect, Replica};
@@ -340,14 +340,6 @@ impl Replica {
         let why = self.older_build();
         let answer = Answer::NotYet(why.unwrap_or_else(|| older_leader(leader)));
         self.on_reply(Reply::new(client, number, answer));
-    }
-
-    /// The epoch whose fenced requests this node serves, as of its last step.
-    pub fn held_epoch(&self) -> Option<LeaseEpoch> {
-        let lease = self.lease().or_else(|| self.finishing_lease())?;
-        (lease.from..lease.until)
-            .contains(&self.now)
-            .then_some(lease.epoch)
     }
 
     pub(super) fn send_requests(&mut self) {

@@ -16,7 +16,7 @@ use protocol::channel::keys::{Incarnation, KeyRing};
 use protocol::name::{Metric, Name};
 use protocol::state::store::Store;
 use protocol::wire::{NodeFacts, NodeStatus};
-use raft::{Lease, Raft, Role, Term, Time};
+use raft::{Raft, Role, Term};
 
 use crate::presence::ActiveNode;
 use crate::replica::{Phase, Replica};
@@ -68,32 +68,6 @@ impl Replica {
     pub(super) fn is_led(&self) -> bool {
         let leader = self.raft.as_ref().and_then(Raft::leader);
         leader.is_some_and(|key| self.has_name(key))
-    }
-
-    /// The time in which this node is certainly the only leader. A node that is cut off lets its last lease run to its end.
-    ///
-    /// `None` also while another cluster uses our name, or another process our node id.
-    pub fn lease(&self) -> Option<Lease> {
-        let node = self.situation();
-        let claims = self.phase == Phase::Running && !self.split_brain.is_barred(&node);
-        let raft = self.raft.as_ref().filter(|_| claims)?;
-        if !self.can_work() {
-            let is_ours = |lease: &Lease| raft.leads() && lease.epoch.term == raft.term();
-            return self.lease_at_cut_off.filter(is_ours);
-        }
-        self.backing
-            .limit(self.split_brain.limit_lease(&node, raft.lease()?)?)
-    }
-
-    /// The lease under which running work may finish during a hand-over, which withdraws [`Replica::lease`].
-    pub fn finishing_lease(&self) -> Option<Lease> {
-        let lease = self.raft.as_ref()?.finishing_lease()?;
-        let node = self.situation();
-        if self.phase != Phase::Running || self.split_brain.is_barred(&node) || !self.can_work() {
-            return None;
-        }
-        self.backing
-            .limit(self.split_brain.limit_lease(&node, lease)?)
     }
 
     /// The node's own metric, also while it has stepped down.
@@ -217,10 +191,5 @@ impl Replica {
     fn trouble(&self) -> Option<String> {
         let texts = self.troubles().into_iter().map(|it| it.to_string());
         texts.reduce(|all, next| format!("{all}; also, {next}"))
-    }
-
-    pub(crate) fn is_leader_at(&self, now: Time) -> bool {
-        self.lease()
-            .is_some_and(|lease| lease.from <= now && now < lease.until)
     }
 }
