@@ -25,6 +25,7 @@ mod failover;
 mod formation;
 #[cfg(fuzzing)]
 pub mod fuzzing;
+mod interface;
 mod mode;
 mod pair;
 mod presence;
@@ -35,6 +36,7 @@ mod split_brain;
 mod tests;
 mod trouble;
 mod utc;
+mod work;
 
 pub use backing::MAX_REPLICAS;
 pub use client::requests::Token;
@@ -45,6 +47,11 @@ pub use clock::{SteadyClock, SystemClocks};
 pub use failover::{Failover, FailoverError};
 pub use formation::Plan;
 pub use formation::evidence::KeysOnDisk;
+pub use interface::{
+    Autopilot, Backlog, Bequest, Config, Effect, Environment, Event, HandOver, Input, LeaderTask,
+    LeaseReason, Limit, Part, StartError, StopReason, Storage, TaskEnd, TooShort, TransferReason,
+    VoterState, Work, WriteId,
+};
 pub use mode::{Mode, Preset};
 pub use pair::{Loss, PairEvent};
 pub use presence::agreed::{Agreed, AgreedNode, AgreedRole};
@@ -93,15 +100,13 @@ pub use protocol::wire::{
     Request, RequestError, Save, SavedMeta, Tiebreaker, Transfer, Value, Write, Written, full,
     key_fits, value_fits,
 };
-pub use replica::{
-    Autopilot, Availability, Backlog, Bequest, Config, ConsumerProgress, Effect, Environment,
-    Event, HandOver, Input, KEEP_SESSIONS, LeaderTask, LeaseReason, Limit, Part, RecordLease,
-    Replica, Sizes, StartError, Step, StopReason, Storage, TaskEnd, TooShort, TransferReason,
-    VoterState, Work, WorkEnd, WorkHistory, WorkRecord, WorkSummary, WriteId,
-};
+pub use replica::{KEEP_SESSIONS, RecordLease, Replica, Sizes};
 pub use service_records::ServiceRecords;
 pub use trouble::{Trouble, Undecided};
 pub use utc::utc;
+pub use work::{
+    Availability, ConsumerProgress, Step, WorkEnd, WorkHistory, WorkRecord, WorkSummary,
+};
 
 /// Another name for a successful [`Answer`].
 pub type Done = Answer;

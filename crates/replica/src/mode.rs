@@ -3,7 +3,7 @@
 use protocol::wire::Tiebreaker;
 
 use crate::formation::Plan;
-use crate::replica::{Config, HandOver};
+use crate::interface::{Config, HandOver};
 
 /// Whether a node keeps its cluster, or only needs some cluster to have a leader.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

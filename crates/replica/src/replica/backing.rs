@@ -10,7 +10,8 @@ use protocol::wire::{Answer, BackingPoll, BackingReply, Body, Operation};
 use raft::{Lease, Raft, Settings, Term, Time};
 
 use crate::backing::{Census, Grants, Process, Promise, Reply, majority};
-use crate::replica::{Event, Phase, Replica};
+use crate::interface::Event;
+use crate::replica::{Phase, Replica};
 
 /// The longest time between two polls. A leader polls as often as it sends heartbeats.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

@@ -5,7 +5,8 @@ use protocol::wire::{Body, Formation, Hello, Holds, command, to_vec};
 use raft::{Durable, HardState, NodeKey, Payload, Persist, PersistSeq, Raft, RequestNumber, Role};
 
 use crate::formation::Step;
-use crate::replica::{Effect, Event, Part, Phase, Replica, StopReason};
+use crate::interface::{Effect, Event, Part, StopReason};
+use crate::replica::{Phase, Replica};
 
 /// A node that is kept at an older frame version than this has no checksums, like the releases of that version.
 const CHECKSUM_VERSION: u8 = 3;

@@ -15,8 +15,9 @@ use protocol::name::Name;
 use protocol::state::store::Store;
 use raft::{NodeKey, Time};
 
+use crate::interface::{Event, Storage};
 use crate::presence::{Claim, MAX_NODES};
-use crate::replica::{Event, Phase, Replica, Storage};
+use crate::replica::{Phase, Replica};
 use crate::trouble::Trouble;
 
 /// How often a waiting node checks the holders.

@@ -11,11 +11,12 @@ use protocol::topic::Topic;
 use protocol::wire::{Body, NodeFacts, RequestError, Stale, StaleRead};
 
 use crate::backing::Process;
+use crate::interface::{Effect, Event, Input, LeaderTask, TaskEnd};
 use crate::pair::Pair;
 use crate::presence::{Meaning, PresenceRole, Read, Status};
 use crate::replica::identity::name_probe::PROBE_GIVEN_UP;
 use crate::replica::serve::asked::Origin;
-use crate::replica::{Effect, Event, Input, LeaderTask, Phase, Replica, TaskEnd};
+use crate::replica::{Phase, Replica};
 
 impl Replica {
     pub(super) fn take(&mut self, input: Input) {

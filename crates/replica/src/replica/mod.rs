@@ -24,7 +24,7 @@ mod ephemeral;
 mod exclusivity;
 mod identity;
 mod inputs;
-mod interface;
+
 mod leadership;
 mod load;
 mod members;
@@ -50,6 +50,7 @@ use crate::backing::Promise;
 use crate::client::requests::Requests;
 use crate::failover::Failover;
 use crate::formation::Lobby;
+use crate::interface::{Backlog, Config, Effect, Environment, Event, Input, StartError, Storage};
 use crate::mode::Mode;
 use crate::pair::Pair;
 use crate::presence::session_plan::SessionPlan;
@@ -85,17 +86,6 @@ use status::board::StatusBoard;
 use status::paths::Site;
 use status::poll::Poll;
 
-pub use identity::founding::Bequest;
-pub use interface::config::{Autopilot, Config, HandOver, StartError, Storage};
-pub use interface::event::{
-    Event, LeaseReason, Limit, Part, StopReason, TooShort, TransferReason, VoterState,
-};
-pub use interface::task::{LeaderTask, TaskEnd, Work};
-pub use interface::write_id::WriteId;
-pub use interface::{Backlog, Effect, Environment, Input};
-pub use leadership::availability::Availability;
-pub use leadership::work::{WorkEnd, WorkHistory, WorkRecord};
-pub use leadership::work_table::{ConsumerProgress, Step, WorkSummary};
 pub use serve::tasks::RecordLease;
 pub use status::consumers::KEEP_SESSIONS;
 pub use status::sizes::Sizes;

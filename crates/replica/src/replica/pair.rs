@@ -11,11 +11,12 @@ use protocol::wire::{Body, Hello, PairStatus, Tiebreaker, Write};
 use raft::{MemberChange, NodeKey, Raft, Time};
 
 use super::split_brain::situation;
+use crate::interface::{Effect, Event, TransferReason};
 use crate::pair::flag::Flag;
 use crate::pair::tiebreak::{self, Owner};
 use crate::pair::{Action, Loss, Pair, PairEvent, Situation};
 use crate::presence::Interest;
-use crate::replica::{Effect, Event, Phase, Replica, TransferReason};
+use crate::replica::{Phase, Replica};
 use crate::trouble::Trouble;
 
 macro_rules! pair_situation {

@@ -8,8 +8,9 @@ use protocol::wire::{Body, Write};
 use raft::message::Body as Consensus;
 use raft::{Message, NodeKey};
 
+use crate::interface::Event;
 use crate::pair::{Pair, PairEvent};
-use crate::replica::{Event, Phase, Replica};
+use crate::replica::{Phase, Replica};
 use crate::split_brain::{Action, Situation, SplitBrain};
 
 /// A macro borrows single fields where a method would borrow the node, so `split_brain` can be changed meanwhile.

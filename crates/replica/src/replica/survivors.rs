@@ -14,9 +14,10 @@ use protocol::wire::{Body, Hello, TakeOver};
 use raft::{LogPosition, NodeKey, Time};
 
 use crate::formation::evidence::Evidence;
+use crate::interface::Effect;
 use crate::pair::PairEvent;
 use crate::presence::OBSERVER;
-use crate::replica::{Effect, Replica};
+use crate::replica::Replica;
 use crate::trouble::Trouble;
 
 /// How long an online node may take to answer, and the same in commit times. Answers count for twice as long.

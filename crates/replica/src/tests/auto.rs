@@ -9,8 +9,7 @@ use raft::{Durable, NodeKey};
 
 use super::plant::Plant;
 use super::world::{World, cluster_key, name};
-use crate::replica::{Config, Event, Input};
-use crate::{Plan, Trouble};
+use crate::{Config, Event, Input, Plan, Trouble};
 
 const SECOND: Duration = Duration::from_secs(1);
 

@@ -8,7 +8,7 @@ use protocol::state::bounds::Bounds;
 use protocol::wire::{Operation, Write};
 
 use super::world::{World, cluster_key, name};
-use crate::replica::Config;
+use crate::Config;
 
 const NODES: [&str; 3] = ["a", "b", "c"];
 

@@ -6,8 +6,7 @@ use protocol::name::Metric;
 
 use super::fleet::{Fleet, SECOND, elect};
 use super::throttle::Throttle;
-use crate::replica::{Config, Event};
-use crate::{Plan, Publish, Trouble};
+use crate::{Config, Event, Plan, Publish, Trouble};
 
 /// Deliveries a second.
 const FAST: usize = 10_000_000;

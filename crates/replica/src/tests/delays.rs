@@ -6,7 +6,7 @@ use std::time::Duration;
 use protocol::name::Name;
 use raft::Time;
 
-use crate::replica::Input;
+use crate::Input;
 
 /// By how many percent a way may be shorter or longer than usual.
 const JITTER: u64 = 30;

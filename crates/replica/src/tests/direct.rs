@@ -5,8 +5,7 @@ use std::time::Duration;
 use raft::NodeKey;
 
 use super::world::{World, cluster_key, name};
-use crate::replica::Config;
-use crate::{Announced, Event, Input, Link, Refused, Replica, Session, Tiebreaker};
+use crate::{Announced, Config, Event, Input, Link, Refused, Replica, Session, Tiebreaker};
 
 const SECOND: Duration = Duration::from_secs(1);
 

@@ -12,7 +12,7 @@ use super::fleet::{Fleet, NAMES, SECOND, elect};
 use super::world::name;
 use crate::failover::Failover;
 use crate::presence::Interest;
-use crate::replica::{Availability, Config, Input};
+use crate::{Availability, Config, Input};
 
 /// Starts nodes that have these metrics from their first moment.
 fn start(fleet: &mut Fleet, nodes: &[(&str, f64)]) {

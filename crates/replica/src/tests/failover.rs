@@ -6,8 +6,7 @@ use protocol::wire::{Answer, Operation, Write};
 use raft::{Settings, Time};
 
 use super::world::{World, name};
-use crate::replica::{Config, Event, Limit};
-use crate::{Failover, LeaseId};
+use crate::{Config, Event, Failover, LeaseId, Limit};
 
 const ABC: [&str; 3] = ["a", "b", "c"];
 

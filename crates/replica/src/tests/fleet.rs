@@ -7,7 +7,7 @@ use raft::Durable;
 
 use super::auto::config;
 use super::world::{World, name};
-use crate::replica::{Bequest, Config, Event, Input};
+use crate::{Bequest, Config, Event, Input};
 
 pub(super) const SECOND: Duration = Duration::from_secs(1);
 pub(super) const NAMES: [&str; 9] = ["a", "b", "c", "d", "e", "f", "g", "h", "i"];

@@ -6,8 +6,7 @@ use protocol::wire::{Formation, Holds, from_slice, to_vec};
 use raft::{Durable, NodeKey, Role, Settings};
 
 use super::world::{World, name};
-use crate::replica::{Config, Event};
-use crate::{Plan, Trouble};
+use crate::{Config, Event, Plan, Trouble};
 
 const SECOND: Duration = Duration::from_secs(1);
 

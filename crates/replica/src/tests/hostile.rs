@@ -14,8 +14,7 @@ use raft::{Durable, NodeKey, Settings};
 
 use super::world::{Member, Outcome, World, cluster_key, name};
 use crate::presence::{Condition, MAX_NODES, PresenceEvent, Status};
-use crate::replica::{Config, Event, Input};
-use crate::{Publish, Refused};
+use crate::{Config, Event, Input, Publish, Refused};
 
 const SECOND: Duration = Duration::from_secs(1);
 

@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use super::world::{World, name};
-use crate::Trouble;
-use crate::replica::Event;
+use crate::{Event, Trouble};
 
 const SECOND: Duration = Duration::from_secs(1);
 

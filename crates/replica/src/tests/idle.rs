@@ -6,7 +6,7 @@ use raft::{Durable, Options, Settings};
 
 use super::auto::{config, voters};
 use super::world::World;
-use crate::replica::Config;
+use crate::Config;
 
 const MINUTE: Duration = Duration::from_secs(60);
 const NODES: u128 = 30;

@@ -7,7 +7,7 @@ use raft::{AgreedSettings, Durable, LeaseSource, NodeKey, Options, Payload, Sett
 
 use super::failover::{failover, formed, restart_with};
 use super::world::{World, cluster_key, name};
-use crate::replica::Config;
+use crate::Config;
 
 const ABC: [&str; 3] = ["a", "b", "c"];
 const AMBIGUOUS_MS: [u32; 4] = [1_000, 2_048, 1_037, 1_087];

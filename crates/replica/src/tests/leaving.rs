@@ -8,8 +8,7 @@ use raft::{Durable, Lease, NodeKey};
 
 use super::lease_source::with_timeout;
 use super::world::{World, name};
-use crate::KeyRing;
-use crate::replica::{Config, Event, Input};
+use crate::{Config, Event, Input, KeyRing};
 
 const ABC: [&str; 3] = ["a", "b", "c"];
 const LEASE_MS: u32 = 3_000;

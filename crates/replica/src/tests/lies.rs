@@ -22,8 +22,7 @@ use raft::{
 };
 
 use super::world::{World, name};
-use crate::Input;
-use crate::replica::StopReason;
+use crate::{Input, StopReason};
 
 const MAX: u64 = u64::MAX;
 

@@ -8,8 +8,7 @@ use protocol::wire::{Operation, Transfer, Write};
 use raft::{Durable, NodeKey, Time};
 
 use super::world::{World, cluster_key, name};
-use crate::replica::{Config, Event, StopReason};
-use crate::{Plan, Refused, Trouble};
+use crate::{Config, Event, Plan, Refused, StopReason, Trouble};
 
 const MS: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);

@@ -10,8 +10,7 @@ use testsize::sample;
 use super::auto::{config, voters};
 use super::fleet::{Fleet, NAMES, SECOND};
 use super::world::name;
-use crate::Plan;
-use crate::replica::{Config, Event, Input};
+use crate::{Config, Event, Input, Plan};
 
 #[test]
 fn each_lasting_change_is_followed_within_five_seconds() {

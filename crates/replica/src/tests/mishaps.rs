@@ -7,7 +7,7 @@ use protocol::wire::{Answer, Change, MemberOperation, Operation, RequestError, T
 use raft::{Durable, NodeKey};
 
 use super::world::{World, cluster_key, name};
-use crate::replica::{Config, Event, Input, StopReason};
+use crate::{Config, Event, Input, StopReason};
 
 const SECOND: Duration = Duration::from_secs(1);
 

@@ -12,8 +12,7 @@ use raft::{Durable, NodeKey};
 
 use super::plant::{Plant, SECOND};
 use super::world::{World, name};
-use crate::replica::Config;
-use crate::{Name, Publish};
+use crate::{Config, Name, Publish};
 
 const OBSERVERS: usize = 50;
 

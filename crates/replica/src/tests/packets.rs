@@ -6,7 +6,7 @@ use protocol::channel::frame::{HEADER, OLDEST, VERSION};
 use protocol::wire::{Answer, Operation, RequestError, Write};
 
 use super::world::{World, name};
-use crate::replica::{Config, Input};
+use crate::{Config, Input};
 
 const LIMIT: usize = 8_192;
 

@@ -9,8 +9,7 @@ use testsize::sample;
 
 use super::plant::{Plant, SECOND};
 use super::world::name;
-use crate::replica::Config;
-use crate::{Event, Input, PairEvent, PairStatus, Plan, Publish, Tiebreaker};
+use crate::{Config, Event, Input, PairEvent, PairStatus, Plan, Publish, Tiebreaker};
 
 /// Longer than the time to live of the program's claim.
 const FAILOVER: Duration = Duration::from_secs(18);

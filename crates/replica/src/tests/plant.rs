@@ -12,8 +12,7 @@ use raft::{Durable, Time};
 use super::auto::{begin_anew, config};
 use super::world::{World, name, save};
 use crate::client::requests::Token;
-use crate::replica::Config;
-use crate::{Event, Founder, PairEvent, Survivor, WallClock};
+use crate::{Config, Event, Founder, PairEvent, Survivor, WallClock};
 
 pub(super) const SECOND: Duration = Duration::from_secs(1);
 const STEP: Duration = Duration::from_millis(50);

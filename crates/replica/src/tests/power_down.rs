@@ -7,8 +7,7 @@ use testsize::sample;
 
 use super::auto::{config, start, voters};
 use super::world::{World, name, save};
-use crate::replica::{Config, Input};
-use crate::{Founder, Plan, Survivor};
+use crate::{Config, Founder, Input, Plan, Survivor};
 
 const SECOND: Duration = Duration::from_secs(1);
 

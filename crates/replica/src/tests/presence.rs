@@ -12,9 +12,8 @@ use protocol::wire::{Answer, Change, MemberOperation, Operation};
 use raft::{Durable, NodeKey};
 
 use super::world::{World, cluster_key, name};
-use crate::Publish;
 use crate::presence::agreed::{AgreedNode, AgreedRole};
-use crate::replica::{Config, Input};
+use crate::{Config, Input, Publish};
 
 const SECOND: Duration = Duration::from_secs(1);
 

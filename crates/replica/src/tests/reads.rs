@@ -8,9 +8,8 @@ use protocol::wire::{Answer, Body, Operation, Request, Write};
 use raft::{ClientId, RequestNumber};
 
 use super::world::{World, name};
-use crate::Publish;
 use crate::client::requests::Token;
-use crate::replica::Input;
+use crate::{Input, Publish};
 
 const SECOND: Duration = Duration::from_secs(1);
 const PAUSE: Duration = Duration::from_millis(4);

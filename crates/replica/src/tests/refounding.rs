@@ -9,8 +9,7 @@ use testsize::sample;
 use super::auto::voters;
 use super::fleet::{Fleet, NAMES, SECOND};
 use super::world::name;
-use crate::Trouble;
-use crate::replica::{Event, Input};
+use crate::{Event, Input, Trouble};
 
 #[test]
 fn the_last_of_three_leads_and_the_others_may_come_back() {

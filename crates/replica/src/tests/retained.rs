@@ -9,8 +9,7 @@ use protocol::tags::Tags;
 use raft::{Durable, NodeKey};
 
 use super::world::{World, cluster_key, name};
-use crate::replica::Config;
-use crate::{Observer, ObserverInput};
+use crate::{Config, Observer, ObserverInput};
 
 const SECOND: Duration = Duration::from_secs(1);
 

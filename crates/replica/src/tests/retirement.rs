@@ -10,8 +10,7 @@ use testsize::sample;
 use super::auto::{begin_anew, config, start, voters};
 use super::meeting::{Sites, is_exclusive};
 use super::world::{World, name, save};
-use crate::replica::{Config, Event};
-use crate::{Founder, Plan, Survivor, Trouble};
+use crate::{Config, Event, Founder, Plan, Survivor, Trouble};
 
 const SECOND: Duration = Duration::from_secs(1);
 

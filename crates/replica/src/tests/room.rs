@@ -12,9 +12,8 @@ use protocol::state::{
 use protocol::wire::{Answer, Operation, RequestError, Transfer, Write};
 
 use super::world::{World, name};
-use crate::Trouble;
 use crate::client::requests::Token;
-use crate::replica::{Config, Event, Input, LeaderTask, TaskEnd, Work, WriteId};
+use crate::{Config, Event, Input, LeaderTask, TaskEnd, Trouble, Work, WriteId};
 
 const SECOND: Duration = Duration::from_secs(1);
 

@@ -7,8 +7,7 @@ use raft::{Durable, NodeKey, Options, Settings};
 use testsize::sample;
 
 use super::world::{World, cluster_key, name};
-use crate::replica::{Config, Event, Input, Limit, TooShort};
-use crate::{Name, Plan};
+use crate::{Config, Event, Input, Limit, Name, Plan, TooShort};
 
 const ABC: [&str; 3] = ["a", "b", "c"];
 const ROUND_TRIPS: [Duration; 4] = [ms(100), ms(300), ms(600), ms(1_500)];

@@ -10,7 +10,7 @@ use super::fleet::{Fleet, NAMES, SECOND, elect};
 use super::world::name;
 use crate::failover::Failover;
 use crate::presence::Interest;
-use crate::replica::{Config, Event, Input, LeaseReason};
+use crate::{Config, Event, Input, LeaseReason};
 
 const MS: Duration = Duration::from_millis(1);
 

@@ -8,8 +8,7 @@ use protocol::wire::{Answer, Change, MemberOperation, Operation, RequestError, T
 use raft::{Durable, NodeKey, Role, Time};
 
 use super::world::{World, cluster_key, name};
-use crate::replica::{Autopilot, Config, HandOver, Input, StopReason};
-use crate::{Event, Members};
+use crate::{Autopilot, Config, Event, HandOver, Input, Members, StopReason};
 
 const SECOND: Duration = Duration::from_secs(1);
 const TIMEOUT: Duration = Duration::from_secs(10);

@@ -12,7 +12,7 @@ use raft::{Settings, Time};
 use super::plant::Plant;
 use super::world::{HOP, World, name};
 use crate::client::requests::Token;
-use crate::replica::{Config, Input, LeaderTask, TaskEnd, Work, WriteId};
+use crate::{Config, Input, LeaderTask, TaskEnd, Work, WriteId};
 
 const SECOND: Duration = Duration::from_secs(1);
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use protocol::name::Name;
 use raft::Time;
 
-use crate::replica::Input;
+use crate::Input;
 
 const ROUND: Duration = Duration::from_millis(2);
 

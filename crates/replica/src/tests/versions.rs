@@ -9,8 +9,7 @@ use protocol::wire::{
 use raft::{Durable, Entry, Index, Payload, Term, Time};
 
 use super::world::{World, name};
-use crate::replica::{Config, Input, Replica, StartError};
-use crate::{ClusterId, Event, Metric, Refused};
+use crate::{ClusterId, Config, Event, Input, Metric, Refused, Replica, StartError};
 
 const SHORT: Duration = Duration::from_millis(500);
 

@@ -6,8 +6,7 @@ use protocol::channel::link::{Link, Session};
 use raft::{Durable, NodeKey};
 
 use super::world::{World, name};
-use crate::Trouble;
-use crate::replica::{Config, Event, Input, TransferReason, VoterState};
+use crate::{Config, Event, Input, TransferReason, Trouble, VoterState};
 
 const SECOND: Duration = Duration::from_secs(1);
 

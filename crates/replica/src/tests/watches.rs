@@ -10,11 +10,10 @@ use protocol::wire::{Answer, Body, Operation, WatchRequest, Write};
 use raft::Time;
 
 use super::world::{World, cluster_key, name};
-use crate::Publish;
 use crate::client::requests::Token;
 use crate::client::watches::MAX_RANGES;
 use crate::client::{Client, ClientEffect, ClientInput};
-use crate::replica::{Config, Effect, Input};
+use crate::{Config, Effect, Input, Publish};
 
 const SECOND: Duration = Duration::from_secs(1);
 const MS: Duration = Duration::from_millis(1);

@@ -11,7 +11,7 @@ use protocol::wire::{
 use raft::{Durable, NodeKey};
 
 use super::world::{World, cluster_key, name};
-use crate::replica::{Config, Event, Replica, StartError, StopReason};
+use crate::{Config, Event, Replica, StartError, StopReason};
 
 const SECOND: Duration = Duration::from_secs(1);
 

@@ -24,8 +24,10 @@ use super::fingerprint::Fingerprint;
 use super::throttle::Throttle;
 use crate::client::requests::Token;
 use crate::formation::Lobby;
-use crate::replica::{Config, Effect, Event, Input, Replica, StopReason, TaskEnd};
-use crate::{Backlog, Environment, Plan, Publish, Refused};
+use crate::{
+    Backlog, Config, Effect, Environment, Event, Input, Plan, Publish, Refused, Replica,
+    StopReason, TaskEnd,
+};
 
 pub(super) const HOP: Duration = Duration::from_micros(100);
 

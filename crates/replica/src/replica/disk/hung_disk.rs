@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use raft::{PersistSeq, Time};
 
-use crate::replica::{Event, Phase, Replica, TransferReason};
+use crate::interface::{Event, TransferReason};
+use crate::replica::{Phase, Replica};
 use crate::trouble::Trouble;
 
 /// A disk that finishes no write for so long hangs. Slow memory cards take a second or two for a sync.

@@ -24,7 +24,8 @@ use protocol::name::Name;
 use protocol::wire::{Body, Duplicate};
 use raft::{NodeKey, Time};
 
-use crate::replica::{Event, Replica, StopReason};
+use crate::interface::{Event, StopReason};
+use crate::replica::Replica;
 use crate::trouble::Trouble;
 
 /// How long a process must have known a leader to have stood.

@@ -10,31 +10,9 @@ use protocol::state::tokens::Told;
 use protocol::topic::Topic;
 use raft::Time;
 
-use crate::backing::Promise;
-use crate::formation::evidence::KeysOnDisk;
+use crate::interface::Bequest;
 use crate::presence::OBSERVER;
 use crate::replica::Replica;
-
-/// What a node passes on to the one that replaces it in the same process, after its cluster has ended.
-#[derive(Clone, Debug, Default)]
-pub struct Bequest {
-    has_predecessor: bool,
-    known: Told,
-    has_lost_majority: bool,
-    /// On a clock that starts with the bequest.
-    promise: Option<Promise>,
-    keys_on_disk: Option<KeysOnDisk>,
-}
-
-impl Bequest {
-    /// The bequest of earlier processes on this machine, for the first node of a process.
-    pub fn of_machine(keys_on_disk: Option<KeysOnDisk>) -> Bequest {
-        Bequest {
-            keys_on_disk,
-            ..Bequest::default()
-        }
-    }
-}
 
 impl Replica {
     /// Call this after [`Event::Retired`](crate::Event::Retired), with the name that the event carries.

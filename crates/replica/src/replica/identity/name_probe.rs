@@ -11,7 +11,8 @@ use protocol::name::Name;
 use protocol::wire::{Body, Occupied};
 use raft::{Durable, Index, NodeKey, Raft, Time};
 
-use crate::replica::{Phase, Replica, StopReason};
+use crate::interface::StopReason;
+use crate::replica::{Phase, Replica};
 
 /// How long a starting node waits for an answer of another node of its name, at least.
 const PROBE_TIME: Duration = Duration::from_millis(100);
@@ -326,8 +327,8 @@ mod tests {
     use raft::{Entry, HardState, Payload, Term};
 
     use super::*;
-    use crate::replica::{Config, Effect, Input};
     use crate::tests::idle_at;
+    use crate::{Config, Effect, Input};
 
     fn node(seed: u8) -> Replica {
         let name = |text| Name::new(text).expect("a name");

@@ -15,34 +15,14 @@ use std::time::Duration;
 use protocol::name::{Metric, Name};
 use raft::Time;
 
-use super::work_table::WorkSummary;
 use crate::presence::{ActiveNode, Interest, OBSERVER, Offers};
 use crate::replica::Replica;
 use crate::replica::status::WITNESS;
 use crate::trouble::Trouble;
+use crate::work::{Availability, WorkSummary};
 
 /// How long a leader has to start the work that another node offers, before it hands over.
 const START_GRACE: Duration = Duration::from_secs(3);
-
-/// A node's fitness to lead, best first.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Availability {
-    /// The node's metric decides.
-    #[default]
-    Ready,
-    /// The program could work, but leaves the lead to any node that is ready.
-    SteppedDown,
-    /// The same, because its work has failed lately.
-    BackingOff,
-    /// The same, because a part of its work has failed, and the program has not started that again.
-    PartlyFailed,
-    /// The program's event loop hangs.
-    Unresponsive,
-    /// The work has failed, and the program has not started it again.
-    Failed,
-    /// The work hangs, so a transfer does not wait for it to stop.
-    Stalled,
-}
 
 /// The inputs from which a node's rank follows.
 pub(crate) struct Preference {

@@ -10,7 +10,8 @@ use std::time::Duration;
 use raft::{AgreedSettings, LeaseSource, Measured, NodeKey, Options, Settings};
 
 use crate::failover::Failover;
-use crate::replica::{Event, LeaseReason, Replica};
+use crate::interface::{Event, LeaseReason};
+use crate::replica::Replica;
 
 /// How many round trips a lease has to last to be chosen, and to be kept.
 const ROUND_TRIPS_TO_CHOOSE: u32 = 4;

@@ -16,11 +16,12 @@ use std::time::Duration;
 use protocol::name::{Metric, Name};
 use raft::{Configuration, Index, NodeKey, Time};
 
+use crate::interface::{HandOver, TransferReason};
 use crate::presence::OBSERVER;
 use crate::replica::leadership::advantage::Advantages;
 use crate::replica::leadership::clear_change::MetricHistory;
 use crate::replica::status::WITNESS;
-use crate::replica::{HandOver, Phase, Replica, TransferReason};
+use crate::replica::{Phase, Replica};
 
 /// For how long a change of the leader makes the next one slower.
 const MEMORY: Duration = Duration::from_secs(3_600);

@@ -2,8 +2,9 @@
 
 use raft::{NodeKey, Role, Time};
 
+use crate::interface::{Effect, Event, StopReason, TransferReason};
 use crate::pair::Pair;
-use crate::replica::{Effect, Event, Phase, Replica, StopReason, TransferReason};
+use crate::replica::{Phase, Replica};
 
 impl Replica {
     /// Stops once another node leads, or if none takes over in time.

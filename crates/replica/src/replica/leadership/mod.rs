@@ -15,5 +15,3 @@ pub(super) mod pace;
 mod rank;
 mod stalls;
 pub(super) mod transfer;
-pub(super) mod work;
-pub(super) mod work_table;

@@ -11,7 +11,8 @@ use raft::{AgreedSettings, ChangeId, LeaseSource, Measured, NodeKey, Raft, Setti
 
 use super::stalls::Stalls;
 use crate::failover::Failover;
-use crate::replica::{Event, LeaseReason, Limit, Phase, Replica, TooShort};
+use crate::interface::{Event, LeaseReason, Limit, TooShort};
+use crate::replica::{Phase, Replica};
 
 /// How often the measurements are compared with the settings, at most.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);

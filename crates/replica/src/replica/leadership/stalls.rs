@@ -10,8 +10,9 @@ use protocol::channel::keys::Incarnation;
 use raft::{NodeKey, Raft, Settings, Time};
 
 use crate::failover::Failover;
+use crate::interface::{Event, LeaseReason};
 use crate::presence::Interest;
-use crate::replica::{Event, LeaseReason, Replica};
+use crate::replica::Replica;
 
 /// A broker is distant if no round trip of a session is shorter than this. Load adds to single round trips, and
 /// distance to all of them.

@@ -6,8 +6,10 @@ use std::time::Duration;
 use protocol::wire::{Answer, Transfer};
 use raft::{NodeKey, Raft, Refusal, Time, TransferRefusal};
 
+use crate::interface::{Event, TransferReason};
+use crate::replica::Replica;
 use crate::replica::serve::asked::Asked;
-use crate::replica::{Availability, Event, Replica, TransferReason};
+use crate::work::Availability;
 
 /// The transfer that is under way.
 #[derive(Default)]

@@ -12,7 +12,8 @@ use std::time::Duration;
 
 use raft::{ChangeId, MemberChange, NodeKey, Raft, Role, Time};
 
-use crate::replica::{Autopilot, Event, Phase, Replica};
+use crate::interface::{Autopilot, Event};
+use crate::replica::{Phase, Replica};
 
 /// How often a leader looks.
 const INTERVAL: Duration = Duration::from_secs(1);

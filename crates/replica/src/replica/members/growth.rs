@@ -33,11 +33,12 @@ use protocol::wire::{Ancestry, Change, MemberOperation, Operation, Problem};
 use raft::{ChangeId, Configuration, Follower, MemberChange, Members, NodeKey, Raft, Time};
 
 use crate::client::requests::Token;
+use crate::interface::{Autopilot, Effect, TransferReason};
 use crate::pair::Pair;
 use crate::presence::{ActiveNode, OBSERVER, PresenceEvent};
 use crate::replica::serve::asked::{Asked, Origin};
 use crate::replica::status::WITNESS;
-use crate::replica::{Autopilot, Effect, Phase, Replica, TransferReason};
+use crate::replica::{Phase, Replica};
 
 /// To how many voters a cluster grows by itself.
 const TARGET: usize = 5;

@@ -13,8 +13,9 @@ use std::time::Duration;
 use protocol::name::Metric;
 use raft::{ChangeId, Configuration, MemberChange, NodeKey, Raft, Time};
 
+use crate::interface::{Event, HandOver};
+use crate::replica::Replica;
 use crate::replica::leadership::advantage::Advantages;
-use crate::replica::{Event, HandOver, Replica};
 
 /// How long a node of a large site waits for each better one to join first, in broadcasts.
 const JOIN_BROADCASTS: u32 = 20;

@@ -24,10 +24,11 @@ use raft::{
     ChangeError, ChangeId, ChangeRefusal, ClientId, MemberChange, NodeKey, Refusal, RequestNumber,
 };
 
+use crate::interface::{StopReason, TransferReason};
 use crate::presence::{ActiveNode, OBSERVER, Standing};
 use crate::replica::serve::asked::Asked;
 use crate::replica::status::WITNESS;
-use crate::replica::{Phase, Replica, StopReason, TransferReason};
+use crate::replica::{Phase, Replica};
 
 /// How many changes are remembered as answered.
 const MAX_ANSWERED: usize = 64;

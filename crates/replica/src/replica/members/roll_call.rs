@@ -39,12 +39,13 @@ use protocol::topic::Topic;
 use protocol::wire::{Body, RollAnswer, RollCall as Call, Write};
 use raft::{NodeKey, Raft, RequestNumber, Role, Term, Time};
 
+use crate::interface::Event;
 use crate::presence::agreed::{Agreed, AgreedNode, AgreedRole};
 use crate::presence::window::{MAX_WINDOW, draw_in};
 use crate::presence::{ActiveNode, Asks, PresenceEvent, Standing, Status};
 use crate::replica::members::metric_updates::MetricUpdates;
 use crate::replica::status::SOURCES;
-use crate::replica::{Event, Phase, Replica};
+use crate::replica::{Phase, Replica};
 
 /// How many records one entry writes, and how many bytes of them.
 const BATCH: usize = 256;

@@ -11,7 +11,8 @@ use std::time::Duration;
 use raft::{NodeKey, Raft, Time};
 
 use crate::client::missing;
-use crate::replica::{Event, Part, Replica, VoterState};
+use crate::interface::{Event, Part, VoterState};
+use crate::replica::Replica;
 
 /// How often the voters are looked at when no voter's presence has changed.
 const LOOK_INTERVAL: Duration = Duration::from_secs(1);

@@ -25,7 +25,8 @@ use protocol::wire::{
 use raft::{ClientId, ReadId, Refusal, RequestNumber, Role};
 
 use crate::client::requests::older_leader;
-use crate::replica::{Effect, Replica};
+use crate::interface::Effect;
+use crate::replica::Replica;
 use asked::{Asked, Origin, Read};
 use confirmed_reads::ConfirmedReads;
 use room::Fits;

@@ -25,9 +25,9 @@ use protocol::wire::{Answer, Write, command};
 use raft::{ClientId, Raft, ReadId, Refusal, RequestNumber, Term, Time};
 
 use crate::client::requests::Token;
-use crate::replica::interface::write_id::{RECORD_BYTES, record_key};
+use crate::interface::{Effect, LeaderTask, RECORD_BYTES, TaskEnd, Work, WriteId, record_key};
+use crate::replica::Replica;
 use crate::replica::serve::room::Fits;
-use crate::replica::{Effect, LeaderTask, Replica, TaskEnd, Work, WriteId};
 
 /// How soon to propose again what the leader had no room for.
 const SOON: Duration = Duration::from_millis(30);

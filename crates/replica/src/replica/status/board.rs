@@ -8,12 +8,13 @@ use protocol::channel::link::{Live, Session};
 use protocol::tags::Tags;
 use raft::{Role, Time};
 
+use crate::interface::Effect;
 use crate::presence::window::{MAX_WINDOW, draw_in};
 use crate::presence::{Condition, Status};
 use crate::replica::status::WITNESS;
 use crate::replica::status::consumers::MissingConsumers;
 use crate::replica::status::hint::LeaderHint;
-use crate::replica::{Effect, Phase, Replica};
+use crate::replica::{Phase, Replica};
 
 /// How often a status is published at most.
 const STATUS_GAP: Duration = Duration::from_millis(100);

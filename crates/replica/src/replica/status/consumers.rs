@@ -8,8 +8,9 @@ use protocol::state::reserved::CONSUMERS;
 use protocol::wire::{ConsumerStatus, Problem};
 use raft::Time;
 
-use crate::replica::{ConsumerProgress, Replica, Step};
+use crate::replica::Replica;
 use crate::trouble::Trouble;
+use crate::work::{ConsumerProgress, Step};
 
 /// How often the leader looks for missing consumers. It logs those that it misses twice in a row.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(5);

@@ -8,8 +8,9 @@ use protocol::name::{Metric, Name};
 use protocol::wire::Write;
 use raft::{LeadershipToken, Raft, Role, Term, Time};
 
+use crate::interface::Effect;
 use crate::pair::Pair;
-use crate::replica::{Effect, Phase, Replica};
+use crate::replica::{Phase, Replica};
 
 /// How long the hint still shows keys after the last one is deleted, so that it does not change with every write.
 const KEYS_LINGER: Duration = Duration::from_secs(1);

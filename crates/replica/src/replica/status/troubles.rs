@@ -6,9 +6,11 @@ use std::mem::discriminant;
 
 use protocol::channel::link::Link;
 
+use crate::interface::Event;
 use crate::pair::Pair;
-use crate::replica::{Availability, Event, Phase, Replica};
+use crate::replica::{Phase, Replica};
 use crate::trouble::Trouble;
+use crate::work::Availability;
 
 impl Replica {
     /// The present troubles, most serious first.

@@ -28,7 +28,7 @@ use protocol::wire::{Body, WatchReply, WatchRequest};
 use raft::Time;
 
 use crate::client::requests::Token;
-use crate::replica::interface::Effect;
+use crate::interface::Effect;
 use changes::{Changed, Changes};
 use interest::Interest;
 use stream::Stream;

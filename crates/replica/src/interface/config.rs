@@ -13,8 +13,8 @@ use raft::{NodeKey, Settings};
 
 use crate::failover::Failover;
 use crate::formation::Plan;
+use crate::interface::Bequest;
 use crate::mode::Mode;
-use crate::replica::Bequest;
 use crate::service_records::ServiceRecords;
 
 /// The settings of a node.

@@ -3,10 +3,11 @@
 //! This file defines the inputs that a node accepts and the effects that it asks the runtime to
 //! carry out. `config.rs` has the node's settings, and `event.rs` the events that it reports.
 
-pub(super) mod config;
-pub(super) mod event;
-pub(super) mod task;
-pub(super) mod write_id;
+mod bequest;
+mod config;
+mod event;
+mod task;
+mod write_id;
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -22,7 +23,16 @@ use protocol::wire::{Answer, Operation, RequestError};
 use raft::{LeaseEpoch, Persist, PersistSeq, Time};
 
 use crate::client::requests::Token;
-use crate::replica::{Availability, Event, LeaderTask, TaskEnd};
+use crate::work::Availability;
+
+pub use bequest::Bequest;
+pub use config::{Autopilot, Config, HandOver, StartError, Storage};
+pub use event::{
+    Event, LeaseReason, Limit, Part, StopReason, TooShort, TransferReason, VoterState,
+};
+pub use task::{LeaderTask, TaskEnd, Work};
+pub use write_id::WriteId;
+pub(crate) use write_id::{RECORD_BYTES, record_key};
 
 /// The readings that a runtime takes before each step.
 ///

@@ -7,7 +7,7 @@ use protocol::wire::Members;
 use raft::{Term, Time};
 
 use crate::client::requests::Token;
-use crate::replica::WriteId;
+use crate::interface::WriteId;
 
 /// A task for this node as the leader.
 #[derive(Clone, Debug, PartialEq, Eq)]

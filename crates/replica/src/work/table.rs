@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use raft::Time;
 
-use super::work::WorkEnd;
+use super::WorkEnd;
 use crate::presence::Offers;
 use crate::presence::offers::UNNAMED;
 

@@ -1,13 +1,18 @@
 //! Tracks the work that a program runs on the leader, and derives the node's fitness to lead from it.
 
+mod availability;
+mod table;
+
 use std::time::Duration;
 
 use raft::Time;
 use serde::{Deserialize, Serialize};
 
-use super::availability::Availability;
-use super::work_table::{ConsumerProgress, Fitness, WorkSummary, WorkTable};
 use crate::presence::Interest;
+use table::{Fitness, WorkTable};
+
+pub use availability::Availability;
+pub use table::{ConsumerProgress, Step, WorkSummary};
 
 /// How long a node stays behind the others after its work has failed. Each further failure doubles it.
 const FIRST_BACK_OFF: Duration = Duration::from_secs(10);

@@ -1,0 +1,78 @@
+//! Decides whether this node may act as the only leader.
+//!
+//! This is the library's main promise: the leases that [`Replica::lease`] and [`Replica::finishing_lease`] return on
+//! different nodes never overlap. Raft grants a lease, and every other rule can only shorten or withhold it.
+//!
+//! | condition | fault that it excludes | code | model in `spec` |
+//! |---|---|---|---|
+//! | A quorum has confirmed the leader within the lease, and the leader has waited out all earlier leases. | Two leaders of one cluster. | `Raft::lease` | `Lease.tla` |
+//! | The node has found its name free, and has not stopped. | Two processes with one name. | `identity/name_probe.rs` | none |
+//! | No other process has its node id. | A copied data directory. | `duplicates.rs` | none |
+//! | Every other cluster that it hears has yielded, and its term is above theirs. | Clusters that were created apart, and a restored disk image. | `split_brain/handshake.rs` | `Meeting.tla`, `Images.tla` |
+//! | With `elect`, it has listened for the longest lease, and a recent heartbeat has passed the broker. | A new cluster beside a leader that is cut off. | `split_brain/contact.rs` | none |
+//! | With `replicas`, a majority of the processes backs it. | A partitioned broker. | `backing` | `Backing.tla` |
+//! | With `--take-over-after`, a sole voter has a permit that outlasts the lease. | A peer that has taken over. | `pair/silence.rs` | `TakeOver.tla` |
+//! | Without a session, it keeps only the lease that it had when the session ended. | A sole voter that renews its lease while it is cut off. | this file | none |
+//!
+//! The only voter of a pair may keep working without a session. `pair/lone.rs` says when.
+
+use raft::{Lease, LeaseEpoch, Time};
+
+use crate::replica::{Phase, Replica};
+use crate::split_brain::Situation;
+
+impl Replica {
+    /// The time in which this node is certainly the only leader. A node that is cut off lets its last lease run to its end.
+    ///
+    /// `None` also while another cluster uses our name, or another process our node id.
+    pub fn lease(&self) -> Option<Lease> {
+        let raft = self.raft.as_ref()?;
+        if self.can_work() {
+            return self.restrict(raft.lease()?);
+        }
+        let is_current = |lease: &Lease| raft.leads() && lease.epoch.term == raft.term();
+        let lease = self.lease_at_cut_off.filter(is_current)?;
+        self.may_hold_lease(&self.situation()).then_some(lease)
+    }
+
+    /// The lease under which running work may finish during a hand-over, which withdraws [`Replica::lease`].
+    pub fn finishing_lease(&self) -> Option<Lease> {
+        let lease = self.raft.as_ref()?.finishing_lease();
+        self.restrict(lease.filter(|_| self.can_work())?)
+    }
+
+    /// The epoch whose fenced requests this node serves, as of its last step.
+    pub fn held_epoch(&self) -> Option<LeaseEpoch> {
+        let lease = self.lease().or_else(|| self.finishing_lease())?;
+        (lease.from..lease.until)
+            .contains(&self.now)
+            .then_some(lease.epoch)
+    }
+
+    /// Whether [`Replica::lease`] covers this time.
+    pub(crate) fn is_leader_at(&self, now: Time) -> bool {
+        self.lease()
+            .is_some_and(|lease| (lease.from..lease.until).contains(&now))
+    }
+
+    /// Returns the lease that may run to its end if the last session ends now.
+    pub(super) fn lease_after_disconnect(&self) -> Option<Lease> {
+        // The leader of another cluster continues as soon as it sees this node's will.
+        self.lease()
+            .filter(|_| !self.split_brain.has_foreign_nodes())
+    }
+
+    /// Applies all rules outside Raft to a lease that Raft has granted.
+    fn restrict(&self, granted: Lease) -> Option<Lease> {
+        let node = self.situation();
+        if !self.may_hold_lease(&node) {
+            return None;
+        }
+        self.backing
+            .limit(self.split_brain.limit_lease(&node, granted)?)
+    }
+
+    fn may_hold_lease(&self, node: &Situation<'_>) -> bool {
+        self.phase == Phase::Running && !self.split_brain.is_barred(node)
+    }
+}
