@@ -21,6 +21,7 @@ mod backing;
 mod client;
 mod clock;
 pub mod consumer;
+mod context;
 mod failover;
 mod formation;
 #[cfg(fuzzing)]

@@ -564,6 +564,11 @@ impl Requests {
             .map(|pending| send_at(pending).min(pending.deadline))
             .min()
     }
+
+    /// The current client id.
+    pub(crate) fn client(&self) -> ClientId {
+        self.client
+    }
 }
 
 impl Pending {

@@ -149,6 +149,18 @@ impl Config {
             ..self
         }
     }
+
+    /// The tiebreaker that the node uses. With `replicas`, it would let both sides of a partitioned broker continue.
+    pub(crate) fn effective_tiebreaker(&self) -> Option<Tiebreaker> {
+        self.tiebreaker
+            .filter(|_| !self.witness && self.replicas.is_none())
+    }
+
+    /// The longest lease that a node with this configuration holds.
+    pub(crate) fn longest_lease(&self) -> Duration {
+        let for_failover = self.failover.map(|it| it.long_lease(Duration::ZERO));
+        Settings::LONG_LEASE.max(for_failover.unwrap_or(self.settings.lease()))
+    }
 }
 
 /// How long a data directory lasts.

@@ -10,8 +10,9 @@ use protocol::wire::{Answer, BackingPoll, BackingReply, Body, Operation};
 use raft::{Lease, Raft, Settings, Term, Time};
 
 use crate::backing::{Census, Grants, Process, Promise, Reply, majority};
+use crate::context::Phase;
 use crate::interface::Event;
-use crate::replica::{Phase, Replica};
+use crate::replica::Replica;
 
 /// The longest time between two polls. A leader polls as often as it sends heartbeats.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -73,62 +74,64 @@ impl Backing {
 impl Replica {
     /// Answers a poll that had to wait, and sends the next one if it is due.
     pub(super) fn keep_backing(&mut self) {
-        if let Some((from, poll)) = self.backing.promise.take_due(self.now) {
+        if let Some((from, poll)) = self.backing.promise.take_due(self.cx.now) {
             self.on_backing_poll(&from, poll);
         }
         if self.backing.census.is_none() {
             return;
         }
-        let is_polling = self.phase == Phase::Running
-            && !self.live.is_empty()
-            && (self.leads() || !self.is_led());
-        let timeout = self.time_limit(ANSWER_TIMEOUT, ANSWER_COMMITS);
+        let is_polling = self.cx.phase == Phase::Running
+            && !self.cx.live.is_empty()
+            && (self.cx.leads() || !self.cx.is_led());
+        let timeout = self.cx.time_limit(ANSWER_TIMEOUT, ANSWER_COMMITS);
         let Some(census) = &mut self.backing.census else {
             return;
         };
-        census.update(is_polling, timeout, self.now);
+        census.update(is_polling, timeout, self.cx.now);
         let has_majority = census.has_majority();
-        self.lobby.lacks_replicas = !has_majority;
+        self.cx.lobby.lacks_replicas = !has_majority;
         self.catch_up_with_clock(has_majority);
         if !is_polling {
             self.backing.poll_at = None;
             return;
         }
-        let leader = self.raft.as_ref().filter(|raft| {
+        let leader = self.cx.raft.as_ref().filter(|raft| {
             raft.lease().or_else(|| raft.finishing_lease()).is_some()
                 && !self.split_brain.is_barred(&self.situation())
         });
         let asked_in = leader.map(Raft::term);
-        if asked_in == self.backing.asked_in && self.backing.poll_at > Some(self.now) {
+        if asked_in == self.backing.asked_in && self.backing.poll_at > Some(self.cx.now) {
             return;
         }
         let interval = leader
             .map_or(POLL_INTERVAL, Raft::heartbeat_interval)
             .min(POLL_INTERVAL);
         let poll = BackingPoll {
-            sent_at: self.now,
-            term: self.term(),
+            sent_at: self.cx.now,
+            term: self.cx.term(),
             lease_ms: leader.map_or(0, |raft| raft.configuration().settings.lease_ms),
         };
-        (self.backing.asked_in, self.backing.poll_at) = (asked_in, Some(self.now + interval));
-        self.endpoint.broadcast_in_lobby(&Body::BackingPoll(poll));
+        (self.backing.asked_in, self.backing.poll_at) = (asked_in, Some(self.cx.now + interval));
+        self.cx
+            .endpoint
+            .broadcast_in_lobby(&Body::BackingPoll(poll));
         self.on_backing_poll(&self.process(), poll);
         self.check_silent_members();
     }
 
     /// Raises the term of a leader that returns from a minority. Its backers may all be new, and know no earlier token.
     fn catch_up_with_clock(&mut self, has_majority: bool) {
-        let follows = self.raft.is_none() || self.is_led() && !self.leads();
+        let follows = self.cx.raft.is_none() || self.cx.is_led() && !self.cx.leads();
         let backing = &mut self.backing;
-        let is_long = self.now.since(backing.majority_at) >= Settings::LONG_LEASE;
+        let is_long = self.cx.now.since(backing.majority_at) >= Settings::LONG_LEASE;
         backing.was_apart =
-            !follows && (backing.was_apart || is_long && backing.until() <= Some(self.now));
+            !follows && (backing.was_apart || is_long && backing.until() <= Some(self.cx.now));
         if follows || has_majority {
-            backing.majority_at = self.now;
+            backing.majority_at = self.cx.now;
         }
-        if has_majority && self.leads() && std::mem::take(&mut self.backing.was_apart) {
+        if has_majority && self.cx.leads() && std::mem::take(&mut self.backing.was_apart) {
             self.split_brain
-                .on_told(0, Store::default().term_at(Term(0), self.wall_clock()));
+                .on_told(0, Store::default().term_at(Term(0), self.cx.wall_clock()));
         }
     }
 
@@ -138,19 +141,20 @@ impl Replica {
             return;
         };
         let silent = self
+            .cx
             .presence
             .active()
-            .filter(|it| self.is_member(it.key) && census.is_silent(it.key));
+            .filter(|it| self.cx.is_member(it.key) && census.is_silent(it.key));
         for name in silent.map(|it| it.name.clone()).collect::<Vec<_>>() {
-            self.presence.suspect(&name, self.now);
+            self.cx.presence.suspect(&name, self.cx.now);
         }
     }
 
     pub(super) fn on_backing_poll(&mut self, from: &Process, poll: BackingPoll) {
-        if !self.mode.is_elect() {
+        if !self.cx.mode.is_elect() {
             return;
         }
-        let (lease_ms, taken_term) = match self.backing.promise.on_poll(from, poll, self.now) {
+        let (lease_ms, taken_term) = match self.backing.promise.on_poll(from, poll, self.cx.now) {
             Reply::Backs { lease_ms } => (lease_ms, None),
             Reply::TermIsTaken(term) => (0, Some(term)),
             Reply::Abstains => (0, None),
@@ -163,40 +167,42 @@ impl Replica {
             replicas: self.backing.census.as_ref().map(|it| it.replicas),
             taken_term,
         };
-        match from.incarnation == self.endpoint.incarnation {
+        match from.incarnation == self.cx.endpoint.incarnation {
             true => self.on_backing_reply(from, &reply),
             false => self
+                .cx
                 .endpoint
                 .send_in_lobby(&from.name, &Body::BackingReply(reply)),
         }
     }
 
     pub(super) fn on_backing_reply(&mut self, from: &Process, reply: &BackingReply) {
-        let is_ours = reply.to == self.endpoint.incarnation.0 && reply.asked_at <= self.now;
+        let is_ours = reply.to == self.cx.endpoint.incarnation.0 && reply.asked_at <= self.cx.now;
         let Some(census) = self.backing.census.as_mut().filter(|_| is_ours) else {
             return;
         };
-        census.on_reply(from, reply, self.now);
+        census.on_reply(from, reply, self.cx.now);
         if let Some(term) = reply.taken_term {
             self.split_brain.on_told(0, term);
         }
         let was_backed = self.is_backed();
-        self.backing.grants.on_reply(reply, self.now);
+        self.backing.grants.on_reply(reply, self.cx.now);
         if self.is_backed() && !was_backed {
-            self.requests.on_new_leader(self.now);
-            self.event(Event::StatusChanged);
+            self.cx.requests.on_new_leader(self.cx.now);
+            self.cx.event(Event::StatusChanged);
         }
     }
 
     /// Frees the backers for a successor. This leader's work must have stopped.
     pub(super) fn release_backing(&mut self) {
         if self.backing.census.is_some() {
-            self.backing.grants.release(self.now);
+            self.backing.grants.release(self.cx.now);
             self.backing
                 .promise
-                .on_release(self.endpoint.incarnation, self.now, self.now);
-            self.endpoint
-                .broadcast_in_lobby(&Body::BackingRelease(self.now));
+                .on_release(self.cx.endpoint.incarnation, self.cx.now, self.cx.now);
+            self.cx
+                .endpoint
+                .broadcast_in_lobby(&Body::BackingRelease(self.cx.now));
         }
     }
 
@@ -213,14 +219,14 @@ impl Replica {
     }
 
     fn is_backed(&self) -> bool {
-        self.backing.until() > Some(self.now)
+        self.backing.until() > Some(self.cx.now)
     }
 
     fn process(&self) -> Process {
         Process {
-            name: self.endpoint.name.clone(),
-            key: self.endpoint.key,
-            incarnation: self.endpoint.incarnation,
+            name: self.cx.endpoint.name.clone(),
+            key: self.cx.endpoint.key,
+            incarnation: self.cx.endpoint.incarnation,
         }
     }
 }

@@ -1,60 +1,27 @@
 //! Forming the cluster, and carrying out what consensus asks for from then on.
 
 use protocol::state::store::Store;
-use protocol::wire::{Body, Formation, Hello, Holds, command, to_vec};
-use raft::{Durable, HardState, NodeKey, Payload, Persist, PersistSeq, Raft, RequestNumber, Role};
+use protocol::wire::{Body, Formation, Hello, command, to_vec};
+use raft::{Durable, HardState, Payload, Persist, PersistSeq, Raft, Role};
 
+use crate::context::Phase;
 use crate::formation::Step;
 use crate::interface::{Effect, Event, Part, StopReason};
-use crate::replica::{Phase, Replica};
+use crate::replica::Replica;
 
 /// A node that is kept at an older frame version than this has no checksums, like the releases of that version.
 const CHECKSUM_VERSION: u8 = 3;
 
-/// This node's bookkeeping around consensus.
-#[derive(Default)]
-pub(super) struct ConsensusState {
-    /// The contents of the disk, until consensus starts.
-    durable: Option<Durable>,
-    /// The formation record that is being written.
-    saving: Option<Holds>,
-    last_leader: Option<NodeKey>,
-    /// The term of the last entry that was applied.
-    pub(super) applied_term: raft::Term,
-    /// When this node last became leader.
-    pub(super) leads_since: raft::Time,
-    /// Whether consensus has seen this step's time.
-    pub(super) ticked: bool,
-    /// The commands that are proposed at the end of this step.
-    pub(super) proposals: Vec<raft::Command>,
-    /// The number of the newest command of our own as leader.
-    pub(super) last_own: RequestNumber,
-}
-
-impl ConsensusState {
-    pub(super) fn new(durable: Durable) -> ConsensusState {
-        ConsensusState {
-            durable: Some(durable),
-            ..ConsensusState::default()
-        }
-    }
-
-    /// The contents of the disk, until consensus starts.
-    pub(super) fn unstarted(&self) -> Option<&Durable> {
-        self.durable.as_ref()
-    }
-}
-
 impl Replica {
     /// The name is free: the node takes part from now on.
     pub(super) fn run(&mut self) {
-        self.phase = Phase::Running;
+        self.cx.phase = Phase::Running;
         self.measure_distance();
-        if let Some(formation) = self.lobby.formation().cloned() {
+        if let Some(formation) = self.cx.lobby.formation().cloned() {
             self.start_consensus(&formation);
         } else {
             self.await_own_status();
-            let step = self.lobby.alone(self.now);
+            let step = self.cx.lobby.alone(self.cx.now);
             self.form(step);
         }
     }
@@ -63,55 +30,55 @@ impl Replica {
         match step {
             // The lobby keeps its trouble, which is reported at the end of the step.
             None | Some(Step::Trouble(_)) => {}
-            Some(Step::Save(_)) if self.consensus.saving.is_some() => {}
+            Some(Step::Save(_)) if self.cx.consensus.saving.is_some() => {}
             Some(Step::Save(holds)) => {
                 let record = to_vec(&holds).into();
-                self.consensus.saving = Some(holds);
-                self.effects.push(Effect::SaveFormation(record));
+                self.cx.consensus.saving = Some(holds);
+                self.cx.effects.push(Effect::SaveFormation(record));
             }
         }
     }
 
     pub(super) fn on_formation_saved(&mut self) {
-        let Some(holds) = self.consensus.saving.take() else {
+        let Some(holds) = self.cx.consensus.saving.take() else {
             return;
         };
-        let step = self.lobby.saved(holds, self.now);
+        let step = self.cx.lobby.saved(holds, self.cx.now);
         self.form(step);
-        if let Some(formation) = self.lobby.formation().cloned() {
+        if let Some(formation) = self.cx.lobby.formation().cloned() {
             // The others may be waiting for our word, if it counts.
-            if formation.voters.contains_key(&self.endpoint.key) {
-                let rivals = self.lobby.rivals();
+            if formation.voters.contains_key(&self.cx.endpoint.key) {
+                let rivals = self.cx.lobby.rivals();
                 self.with_split_brain(|split, node, _| split.note_rivals(node, rivals));
                 // Without a report it would be taken for an older build, which yields to no other cluster.
                 let hello = Hello {
                     report: Some(Box::default()),
-                    ..self.lobby.hello(true)
+                    ..self.cx.lobby.hello(true)
                 };
-                self.endpoint.broadcast_in_lobby(&Body::Hello(hello));
+                self.cx.endpoint.broadcast_in_lobby(&Body::Hello(hello));
             }
-            if self.phase == Phase::Running {
+            if self.cx.phase == Phase::Running {
                 self.start_consensus(&formation);
             }
         }
     }
 
     pub(super) fn start_consensus(&mut self, formation: &Formation) {
-        let Some(mut durable) = self.consensus.durable.take() else {
+        let Some(mut durable) = self.cx.consensus.durable.take() else {
             return;
         };
-        self.endpoint.join(formation);
+        self.cx.endpoint.join(formation);
         self.delay_new_role();
         self.on_leader_known(false);
-        let (key, now) = (self.endpoint.key, self.now);
+        let (key, now) = (self.cx.endpoint.key, self.cx.now);
         let voter = formation.voters.contains_key(&key);
         let empty = durable.entries.is_empty() && durable.snapshot.is_none();
-        self.duplicates.started_empty = empty;
+        self.cx.consensus.started_empty = empty;
         if voter && empty {
             let hard_state =
                 HardState::new(self.split_brain.founding_term(&self.situation()), None);
             durable = Durable::of_log(hard_state, vec![formation.first_entry()]);
-            self.effects.push(Effect::Persist(Persist {
+            self.cx.effects.push(Effect::Persist(Persist {
                 seq: PersistSeq(0),
                 hard_state: Some(hard_state),
                 snapshot: None,
@@ -122,23 +89,23 @@ impl Replica {
         if let Some(snapshot) = &durable.snapshot {
             self.restore(&snapshot.clone());
         }
-        let seed = self.endpoint.nonces.draw();
-        let raft = Raft::new(key, self.options, seed, durable, now);
-        self.raft = Some(match self.endpoint.speaks() >= CHECKSUM_VERSION {
+        let seed = self.cx.endpoint.nonces.draw();
+        let raft = Raft::new(key, self.cx.options, seed, durable, now);
+        self.cx.raft = Some(match self.cx.endpoint.speaks() >= CHECKSUM_VERSION {
             true => raft.with_checksums(Store::digest_of),
             false => raft,
         });
         self.save_after(saved);
         self.begin_membership();
-        self.outdated.rank = true;
-        let (part, is_restart) = (self.part(), !empty);
+        self.cx.outdated.rank = true;
+        let (part, is_restart) = (self.cx.part(), !empty);
         // The log may know of later members than the formation; one that joins has yet to hear of them.
         let mut voters: Vec<String> = match part == Part::Voter || is_restart {
-            true => self.voters().into_values().collect(),
+            true => self.cx.voters().into_values().collect(),
             false => Vec::new(),
         };
         voters.sort();
-        self.event(Event::Joined {
+        self.cx.event(Event::Joined {
             voters,
             part,
             is_restart,
@@ -152,16 +119,18 @@ impl Replica {
 
     pub(super) fn on_persisted(&mut self, seq: PersistSeq) {
         if seq > PersistSeq(0) {
-            self.disk.on_persisted(seq, self.now);
+            self.disk.on_persisted(seq, self.cx.now);
             self.consensus(raft::Input::Persisted(seq));
         }
     }
 
     /// Steps consensus and carries out what it asks for.
     pub(super) fn consensus(&mut self, input: raft::Input) {
-        let Some(raft) = &mut self.raft else { return };
-        self.consensus.ticked = true;
-        for effect in raft.step(input, self.now) {
+        let Some(raft) = &mut self.cx.raft else {
+            return;
+        };
+        self.cx.consensus.ticked = true;
+        for effect in raft.step(input, self.cx.now) {
             self.carry_out(effect);
         }
     }
@@ -169,22 +138,22 @@ impl Replica {
     pub(super) fn carry_out(&mut self, effect: raft::Effect) {
         match effect {
             raft::Effect::Persist(persist) => {
-                self.flush_publishes();
-                if let Some(saved) = persist.snapshot.as_ref().filter(|_| self.witness) {
+                self.cx.flush_publishes();
+                if let Some(saved) = persist.snapshot.as_ref().filter(|_| self.cx.witness) {
                     let meta = saved.snapshot.meta.clone();
                     self.on_snapshot_kept(&meta, saved.snapshot.data.len());
                 }
-                self.disk.on_asked(persist.seq, self.now);
-                self.effects.push(Effect::Persist(persist));
+                self.disk.on_asked(persist.seq, self.cx.now);
+                self.cx.effects.push(Effect::Persist(persist));
             }
             // A node that shares its key with another process sends nothing in consensus.
             raft::Effect::Broadcast(_) | raft::Effect::Send { .. } if self.is_silent() => {}
             raft::Effect::Broadcast(_) | raft::Effect::Send { .. } if self.stands_back() => {}
             raft::Effect::Broadcast(message) => {
-                if self.leads() && !self.live.is_empty() {
-                    self.split_brain.on_heartbeat(self.now);
+                if self.cx.leads() && !self.cx.live.is_empty() {
+                    self.split_brain.on_heartbeat(self.cx.now);
                 }
-                self.endpoint.broadcast(&Body::Consensus(message, None));
+                self.cx.endpoint.broadcast(&Body::Consensus(message, None));
             }
             raft::Effect::Send { to, message } => {
                 if matches!(&message.body, raft::message::Body::TimeoutNow(it) if it.released.is_some())
@@ -192,16 +161,25 @@ impl Replica {
                     self.release_backing();
                 }
                 // A node without a log knows the voters that it fetches from only by their statuses.
-                let by_status =
-                    || Some(self.presence.active().find(|it| it.key == to)?.name.clone());
-                if let Some(name) = self.name_of(to).or_else(by_status) {
-                    self.endpoint
+                let by_status = || {
+                    Some(
+                        self.cx
+                            .presence
+                            .active()
+                            .find(|it| it.key == to)?
+                            .name
+                            .clone(),
+                    )
+                };
+                if let Some(name) = self.cx.name_of(to).or_else(by_status) {
+                    self.cx
+                        .endpoint
                         .send(&name, &Body::Consensus(message, Some(to)));
                 }
             }
             raft::Effect::Apply(entries) => {
                 let configures = |e: &raft::Entry| matches!(e.payload, Payload::Configuration(..));
-                self.outdated.versions |= entries.iter().any(configures);
+                self.cx.outdated.versions |= entries.iter().any(configures);
                 entries.iter().for_each(|entry| self.apply(entry));
             }
             raft::Effect::Restore(snapshot) => {
@@ -217,12 +195,12 @@ impl Replica {
                 self.room.release(client, request);
                 if client == command::OWN {
                     self.on_record_refused(request);
-                    return self.lease_clock.on_expiry_refused(request, self.now);
+                    return self.lease_clock.on_expiry_refused(request, self.cx.now);
                 }
                 if self.tasks.owns(client) {
                     return self.task_refused(request, refusal);
                 }
-                let answer = self.refusal(refusal);
+                let answer = self.cx.refusal(refusal);
                 self.answer_write(client, request, answer);
             }
             raft::Effect::ChangeDone { id } => self.on_change_done(id),
@@ -235,28 +213,29 @@ impl Replica {
                     self.split_brain.on_diverged(from);
                 }
                 let from = self
+                    .cx
                     .name_of(from)
                     .map_or_else(|| from.to_string(), |n| n.to_string());
-                self.event(Event::Rejected { from, reason });
+                self.cx.event(Event::Rejected { from, reason });
             }
         }
     }
 
     pub(super) fn apply(&mut self, entry: &raft::Entry) {
         self.compaction.bytes_since_snapshot += entry.size();
-        if self.witness || self.split_brain.is_retiring() {
+        if self.cx.witness || self.split_brain.is_retiring() {
             return;
         }
-        let applied = self.store.apply(entry);
-        self.watches.note_changes(&self.store);
+        let applied = self.cx.store.apply(entry);
+        self.watches.note_changes(&self.cx.store);
         if let Payload::Command(command) = &entry.payload {
             self.room.release(command.client, command.request);
         }
-        self.consensus.applied_term = entry.term;
-        if self.leads() && self.is_current() {
+        self.cx.consensus.applied_term = entry.term;
+        if self.cx.leads() && self.cx.is_current() {
             let answer = applied.as_ref().map(|applied| &applied.answer);
             self.lease_clock
-                .on_applied(&self.store, entry.term, answer, self.now);
+                .on_applied(&self.cx.store, entry.term, answer, self.cx.now);
         }
         if let Payload::Command(command) = &entry.payload
             && command.client == command::OWN
@@ -270,7 +249,7 @@ impl Replica {
     }
 
     pub(super) fn restore(&mut self, snapshot: &raft::Snapshot) {
-        if self.witness {
+        if self.cx.witness {
             return; // The bytes are for others.
         }
         let last = snapshot.meta.last.index;
@@ -281,7 +260,7 @@ impl Replica {
                 self.stop(StopReason::Snapshot(mismatch));
             }
             Ok(store) => {
-                self.store = store.bounded(self.store.bounds());
+                self.cx.store = store.bounded(self.cx.store.bounds());
                 self.compaction.bytes_since_snapshot = 0;
                 self.save_after(snapshot.data.len());
                 self.with_split_brain(|split, node, _| split.notice_retirement(node));
@@ -291,14 +270,16 @@ impl Replica {
     }
 
     pub(super) fn on_status_changed(&mut self) {
-        let leader = self.raft.as_ref().and_then(Raft::leader);
-        if leader != self.consensus.last_leader {
-            self.consensus.last_leader = leader;
+        let leader = self.cx.raft.as_ref().and_then(Raft::leader);
+        if leader != self.cx.consensus.last_leader {
+            self.cx.consensus.last_leader = leader;
             self.on_leader_known(leader.is_some());
-            self.presence.on_leader_changed(leader.is_some(), self.now);
-            self.requests.on_new_leader(self.now);
+            self.cx
+                .presence
+                .on_leader_changed(leader.is_some(), self.cx.now);
+            self.cx.requests.on_new_leader(self.cx.now);
         }
-        if self.role() == Some(Role::Leader) {
+        if self.cx.role() == Some(Role::Leader) {
             self.begin_leadership();
         } else {
             self.board.hint.published = None;
@@ -309,7 +290,7 @@ impl Replica {
             self.lease_clock = Default::default();
         }
         self.on_leader_changed();
-        self.outdated.versions = true;
-        self.event(Event::StatusChanged);
+        self.cx.outdated.versions = true;
+        self.cx.event(Event::StatusChanged);
     }
 }

@@ -15,9 +15,10 @@ use protocol::name::Name;
 use protocol::state::store::Store;
 use raft::{NodeKey, Time};
 
+use crate::context::Phase;
 use crate::interface::{Event, Storage};
 use crate::presence::{Claim, MAX_NODES};
-use crate::replica::{Phase, Replica};
+use crate::replica::Replica;
 use crate::trouble::Trouble;
 
 /// How often a waiting node checks the holders.
@@ -68,25 +69,20 @@ impl Holders {
 }
 
 impl Replica {
-    /// How long this node's data directory lasts.
-    pub fn storage(&self) -> Storage {
-        self.storage
-    }
-
     /// Whether a node's directory ends with it; `None` if that is unknown.
     fn is_ephemeral(&self, name: &str) -> Option<bool> {
-        match self.storage {
+        match self.cx.storage {
             Storage::Ephemeral => Some(true),
-            own if name == self.endpoint.name.as_str() => Some(own.is_ephemeral()),
+            own if name == self.cx.endpoint.name.as_str() => Some(own.is_ephemeral()),
             _ => self.holders.statuses.get(name).map(|it| it.is_ephemeral),
         }
     }
 
     /// Whether a learner no longer counts as storing keys. Otherwise one killed replica would be waited for forever.
     pub(super) fn has_lost_its_copy(&self, key: NodeKey, name: &str) -> bool {
-        self.storage.is_ephemeral()
+        self.cx.storage.is_ephemeral()
             && self.is_ephemeral(name) != Some(false)
-            && !self.reaches(key, name)
+            && !self.cx.reaches(key, name)
     }
 
     /// Whether a node's keys have ended with its process.
@@ -99,11 +95,11 @@ impl Replica {
         let is_replaced = match &self.backing.census {
             Some(census) => census.is_complete(),
             None => {
-                self.storage == Storage::Ephemeral
+                self.cx.storage == Storage::Ephemeral
                     && self
                         .holders
                         .waits_since
-                        .is_some_and(|at| self.now.since(at) >= OFFLINE_LIMIT)
+                        .is_some_and(|at| self.cx.now.since(at) >= OFFLINE_LIMIT)
             }
         };
         (has_stopped || is_replaced)
@@ -114,57 +110,59 @@ impl Replica {
     fn is_online(&self, name: &Name) -> bool {
         match &self.backing.census {
             Some(census) => census.hears(name),
-            None => *name == self.endpoint.name || self.presence.get(name).is_some(),
+            None => *name == self.cx.endpoint.name || self.cx.presence.get(name).is_some(),
         }
     }
 
     /// Whether a node is online, or was replaced by an empty one with its name.
     fn is_survivor(&self, name: &Name) -> bool {
-        let key = match *name == self.endpoint.name {
-            true => Some(self.endpoint.key),
-            false => self.presence.get(name).map(|it| it.key),
+        let key = match *name == self.cx.endpoint.name {
+            true => Some(self.cx.endpoint.key),
+            false => self.cx.presence.get(name).map(|it| it.key),
         };
         // A learner with a new disk may share its name with a voter whose disk still exists.
         let is_original = |key| {
-            self.is_member(key)
+            self.cx.is_member(key)
                 && self
+                    .cx
                     .voters()
                     .iter()
                     .all(|(voter, it)| *voter == key || it != name.as_str())
         };
         key.is_some_and(|key| {
             is_original(key)
-                || self.storage.is_ephemeral() && self.is_ephemeral(name.as_str()) == Some(true)
+                || self.cx.storage.is_ephemeral() && self.is_ephemeral(name.as_str()) == Some(true)
         }) && self.is_online(name)
     }
 
     pub(super) fn give_up_lost_keys(&mut self) {
-        let awaited = match self.lobby.standing_trouble() {
+        let awaited = match self.cx.lobby.standing_trouble() {
             Some(Trouble::KeysOffline { nodes }) => Some(nodes),
             _ => None,
         };
         let waits = awaited.is_some() || self.quorum.is_lost && self.situation().cluster_has_keys();
         if !(waits
-            && self.mode.is_elect()
-            && self.phase == Phase::Running
-            && self.reaches_broker()
+            && self.cx.mode.is_elect()
+            && self.cx.phase == Phase::Running
+            && self.cx.reaches_broker()
             && self.leaving.is_none())
         {
             (self.holders.check_at, self.holders.waits_since) = (None, None);
             return;
         }
-        self.holders.waits_since.get_or_insert(self.now);
-        let first_check = self.now + awaited.map_or(RESTART_TIME, |_| CHECK_INTERVAL);
-        if self.now < *self.holders.check_at.get_or_insert(first_check) {
+        self.holders.waits_since.get_or_insert(self.cx.now);
+        let first_check = self.cx.now + awaited.map_or(RESTART_TIME, |_| CHECK_INTERVAL);
+        if self.cx.now < *self.holders.check_at.get_or_insert(first_check) {
             return;
         }
-        self.holders.check_at = Some(self.now + CHECK_INTERVAL);
+        self.holders.check_at = Some(self.cx.now + CHECK_INTERVAL);
         let missing: BTreeSet<Name> = match awaited {
             Some(nodes) => {
                 // The trouble leaves out the names that are back with empty disks, but may be older than the evidence.
                 let is_missing =
                     |it: &&Name| nodes.contains(&it.to_string()) || !self.is_online(it);
-                self.lobby
+                self.cx
+                    .lobby
                     .evidence
                     .holders()
                     .filter(is_missing)
@@ -175,6 +173,7 @@ impl Replica {
             None if !self.awaits_keys() && self.log_end_as_survivor().is_none() => return,
             None => {
                 let holders = self
+                    .cx
                     .lobby
                     .evidence
                     .holders()
@@ -201,12 +200,12 @@ impl Replica {
             return;
         }
         if self.awaits_keys() {
-            self.event(Event::HoldersEnded { keeps_keys: false });
+            self.cx.event(Event::HoldersEnded { keeps_keys: false });
             return self.order_take_over();
         }
         // A term ahead of the clock would let fencing tokens fall when all nodes are replaced and the broker has forgotten it.
         let known = self.split_brain.highest_known(&self.situation()).term;
-        let terms = Store::default().term_at(known, self.wall_clock());
+        let terms = Store::default().term_at(known, self.cx.wall_clock());
         self.take_over_above(terms, Event::HoldersEnded { keeps_keys: true });
     }
 }

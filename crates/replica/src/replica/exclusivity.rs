@@ -18,7 +18,8 @@
 
 use raft::{Lease, LeaseEpoch, Time};
 
-use crate::replica::{Phase, Replica};
+use crate::context::Phase;
+use crate::replica::Replica;
 use crate::split_brain::Situation;
 
 impl Replica {
@@ -26,7 +27,7 @@ impl Replica {
     ///
     /// `None` also while another cluster uses our name, or another process our node id.
     pub fn lease(&self) -> Option<Lease> {
-        let raft = self.raft.as_ref()?;
+        let raft = self.cx.raft.as_ref()?;
         if self.can_work() {
             return self.restrict(raft.lease()?);
         }
@@ -37,7 +38,7 @@ impl Replica {
 
     /// The lease under which running work may finish during a hand-over, which withdraws [`Replica::lease`].
     pub fn finishing_lease(&self) -> Option<Lease> {
-        let lease = self.raft.as_ref()?.finishing_lease();
+        let lease = self.cx.raft.as_ref()?.finishing_lease();
         self.restrict(lease.filter(|_| self.can_work())?)
     }
 
@@ -45,7 +46,7 @@ impl Replica {
     pub fn held_epoch(&self) -> Option<LeaseEpoch> {
         let lease = self.lease().or_else(|| self.finishing_lease())?;
         (lease.from..lease.until)
-            .contains(&self.now)
+            .contains(&self.cx.now)
             .then_some(lease.epoch)
     }
 
@@ -73,6 +74,6 @@ impl Replica {
     }
 
     fn may_hold_lease(&self, node: &Situation<'_>) -> bool {
-        self.phase == Phase::Running && !self.split_brain.is_barred(node)
+        self.cx.phase == Phase::Running && !self.split_brain.is_barred(node)
     }
 }

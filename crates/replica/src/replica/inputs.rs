@@ -11,16 +11,16 @@ use protocol::topic::Topic;
 use protocol::wire::{Body, NodeFacts, RequestError, Stale, StaleRead};
 
 use crate::backing::Process;
+use crate::context::{Origin, Phase};
 use crate::interface::{Effect, Event, Input, LeaderTask, TaskEnd};
 use crate::pair::Pair;
 use crate::presence::{Meaning, PresenceRole, Read, Status};
+use crate::replica::Replica;
 use crate::replica::identity::name_probe::PROBE_GIVEN_UP;
-use crate::replica::serve::asked::Origin;
-use crate::replica::{Phase, Replica};
 
 impl Replica {
     pub(super) fn take(&mut self, input: Input) {
-        if self.phase == Phase::Stopped {
+        if self.cx.phase == Phase::Stopped {
             return self.refuse_when_stopped(input);
         }
         match input {
@@ -35,14 +35,14 @@ impl Replica {
                 }
             }
             Input::BrokerFailed(link, cause) => self.set_broker_refusal(link, cause),
-            Input::DirectAddresses(addresses) => self.set_direct_addresses(addresses),
-            Input::DirectPeers(peers) => self.direct.peers = Some(peers),
-            Input::DirectNeighbours(nodes) => self.set_direct_neighbours(nodes.into_iter()),
+            Input::DirectAddresses(addresses) => self.cx.set_direct_addresses(addresses),
+            Input::DirectPeers(peers) => self.cx.direct.peers = Some(peers),
+            Input::DirectNeighbours(nodes) => self.cx.set_direct_neighbours(nodes.into_iter()),
             Input::Connected(session) => self.on_connected(session),
             Input::Disconnected(link) => self.on_disconnected(link),
             Input::PacketLimit(bytes) => {
-                self.endpoint.set_takes(bytes);
-                self.outdated.limits = true;
+                self.cx.endpoint.set_takes(bytes);
+                self.cx.outdated.limits = true;
             }
             Input::Forbidden(link, topic) => self.on_forbidden(link, topic),
             Input::Received {
@@ -52,7 +52,7 @@ impl Replica {
                 retained,
             } => {
                 if let Err(reason) = self.on_received(over, &topic, &payload, retained) {
-                    self.event(Event::Refused { topic, reason });
+                    self.cx.event(Event::Refused { topic, reason });
                 }
             }
             Input::Persisted(seq) => self.on_persisted(seq),
@@ -69,24 +69,25 @@ impl Replica {
                 timeout,
                 fence,
             } => {
-                let submitted = self
-                    .requests
-                    .submit_fenced(token, operation, fence, timeout, self.now);
+                let submitted =
+                    self.cx
+                        .requests
+                        .submit_fenced(token, operation, fence, timeout, self.cx.now);
                 if let Err(error) = submitted {
-                    self.effects.push(Effect::Done {
+                    self.cx.effects.push(Effect::Done {
                         token,
                         result: Err(error),
                     });
                 }
             }
-            Input::Cancel(tokens) => self.requests.cancel(&tokens, self.now),
+            Input::Cancel(tokens) => self.cx.requests.cancel(&tokens, self.cx.now),
             Input::Task(task) => self.begin_task(task),
             Input::Watch { token, range, from } => self.watch_server().watch(token, range, from),
             Input::Unwatch(token) => self.watch_server().unwatch(token),
             Input::SetAside(file) => self.set_aside = file,
             Input::Poll => self.poll_nodes(),
             Input::TakeOver => self.order_take_over(),
-            Input::SetTags(tags) => self.set_tags(tags),
+            Input::SetTags(tags) => self.cx.tags = tags,
             Input::SetRelinquishTimeout(timeout) => self.set_relinquish_timeout(timeout),
             Input::SetMetric(metric) => self.set_preference(metric, self.availability()),
             Input::SetAvailability(availability) => {
@@ -98,7 +99,7 @@ impl Replica {
             Input::SystemStopping => self.on_system_stopping(),
             Input::Leave => self.leave(),
             Input::SetKeys(ring) => {
-                self.endpoint.set_ring(ring);
+                self.cx.endpoint.set_ring(ring);
                 self.on_pair_session(false);
                 // The birth that stands on the broker is to be read under the new key.
                 self.board.published = None;
@@ -111,15 +112,15 @@ impl Replica {
 
     fn refuse_when_stopped(&mut self, input: Input) {
         match input {
-            Input::Request { token, .. } => self.effects.push(Effect::Done {
+            Input::Request { token, .. } => self.cx.effects.push(Effect::Done {
                 token,
                 result: Err(RequestError::TimedOut),
             }),
-            Input::Task(LeaderTask { token, .. }) => self.effects.push(Effect::TaskDone {
+            Input::Task(LeaderTask { token, .. }) => self.cx.effects.push(Effect::TaskDone {
                 token,
                 end: TaskEnd::NotLeader,
             }),
-            Input::Watch { token, .. } => self.effects.push(Effect::Watched {
+            Input::Watch { token, .. } => self.cx.effects.push(Effect::Watched {
                 token,
                 watched: Watched::Unavailable,
             }),
@@ -128,31 +129,31 @@ impl Replica {
     }
 
     fn on_connected(&mut self, session: Session) {
-        let (was_cut_off, had_broker) = (self.live.is_empty(), self.reaches_broker());
-        self.live.open(session);
-        if self.is_broker(session.link) {
+        let (was_cut_off, had_broker) = (self.cx.live.is_empty(), self.cx.reaches_broker());
+        self.cx.live.open(session);
+        if self.cx.is_broker(session.link) {
             self.on_pair_session(!had_broker);
         }
         self.with_pair(|pair, node, _| pair.on_connected(node, session));
         if was_cut_off {
             self.expect_kept_births();
-            self.lobby.listen_anew();
-            self.split_brain.on_reconnected(self.now);
+            self.cx.lobby.listen_anew();
+            self.split_brain.on_reconnected(self.cx.now);
             self.pace.stalls.on_reconnected();
-            if let Some(raft) = self.raft.as_ref().filter(|raft| raft.leads()) {
+            if let Some(raft) = self.cx.raft.as_ref().filter(|raft| raft.leads()) {
                 self.board.hint.doubtful_until =
-                    Some(self.now + raft.configuration().settings.lease());
+                    Some(self.cx.now + raft.configuration().settings.lease());
             }
         }
-        self.endpoint.has_several |= session.link != Link::FIRST;
+        self.cx.endpoint.has_several |= session.link != Link::FIRST;
         self.board.hint.published = None;
-        self.board.next_at = self.now;
+        self.board.next_at = self.cx.now;
         self.probe();
-        self.announce_addresses();
-        if self.phase == Phase::Running {
+        self.cx.announce_addresses();
+        if self.cx.phase == Phase::Running {
             self.await_namesakes(was_cut_off);
             if was_cut_off {
-                self.hand_over.on_reconnected(self.now);
+                self.hand_over.on_reconnected(self.cx.now);
                 self.expect_voters_anew();
                 self.count_quorum_anew();
                 self.doubt_everyone();
@@ -160,9 +161,9 @@ impl Replica {
             }
             self.announce_sessions();
         } else if was_cut_off {
-            let until = self.now + PROBE_GIVEN_UP;
-            self.phase = Phase::Probing {
-                since: self.now,
+            let until = self.cx.now + PROBE_GIVEN_UP;
+            self.cx.phase = Phase::Probing {
+                since: self.cx.now,
                 until,
             };
         }
@@ -170,29 +171,29 @@ impl Replica {
 
     fn on_disconnected(&mut self, link: Link) {
         self.board.born.close(link);
-        self.lobby.on_cut_off(link);
+        self.cx.lobby.on_cut_off(link);
         let lease = self.lease_after_disconnect();
-        if !self.live.close(link) {
+        if !self.cx.live.close(link) {
             return;
         }
         self.lease_at_cut_off = lease;
-        if self.is_broker(link) {
+        if self.cx.is_broker(link) {
             self.on_pair_session(false);
         }
-        if !self.live.is_empty() {
+        if !self.cx.live.is_empty() {
             self.doubt_link(link);
             self.measure_anew();
-        } else if self.phase != Phase::Running {
-            self.phase = Phase::Waiting;
+        } else if self.cx.phase != Phase::Running {
+            self.cx.phase = Phase::Waiting;
         }
         self.announce_sessions();
     }
 
     pub(super) fn announce_sessions(&mut self) {
-        let sessions = match self.live.is_empty() && self.can_work() {
+        let sessions = match self.cx.live.is_empty() && self.can_work() {
             // Consensus does nothing without a session. No real one has the epoch 0.
-            true => raft::Sessions::of(Session::default().id(self.endpoint.incarnation)),
-            false => self.live.ids(self.endpoint.incarnation),
+            true => raft::Sessions::of(Session::default().id(self.cx.endpoint.incarnation)),
+            false => self.cx.live.ids(self.cx.endpoint.incarnation),
         };
         self.consensus(raft::Input::Sessions(sessions));
     }
@@ -204,21 +205,22 @@ impl Replica {
         payload: &Bytes,
         retained: bool,
     ) -> Result<(), Refused> {
-        if topic.strip_prefix(self.endpoint.topics.root()) == Some("/leader") {
+        if topic.strip_prefix(self.cx.endpoint.topics.root()) == Some("/leader") {
             self.on_leader_record(topic, payload, retained);
             return Ok(());
         }
-        if let Some(node) = self.endpoint.topics.flag_of(topic) {
+        if let Some(node) = self.cx.endpoint.topics.flag_of(topic) {
             if over.is_direct() {
                 return Err(Refused::Topic);
             }
             if !retained {
-                self.site.on_flag(node == self.endpoint.name, self.now);
+                self.site
+                    .on_flag(node == self.cx.endpoint.name, self.cx.now);
             }
             self.on_flag(&node, payload, retained);
             return Ok(());
         }
-        let topic = self.endpoint.parse(topic).ok_or(Refused::Topic)?;
+        let topic = self.cx.endpoint.parse(topic).ok_or(Refused::Topic)?;
         if let Topic::Status { node } = &topic {
             return self.on_status(over, node, payload, retained);
         }
@@ -230,39 +232,39 @@ impl Replica {
         }
         self.time_probe(payload, over);
         self.with_pair(|pair, node, _| pair.on_frame(node, over, &topic, payload));
-        self.limit_handshakes(&topic);
-        let received = self.endpoint.receive(&topic, payload, self.now);
+        self.cx.limit_handshakes(&topic);
+        let received = self.cx.endpoint.receive(&topic, payload, self.cx.now);
         if matches!(received, Ok(_) | Err(Refused::Replayed)) {
-            self.site.on_frame(over, &topic, self.now);
+            self.site.on_frame(over, &topic, self.cx.now);
             self.note_meeting(over, &topic);
         }
         if let (Ok(_), Topic::Broadcast { from }) = (&received, &topic)
-            && !self.is_formed()
-            && self.endpoint.peers.speaks_as(from).is_none()
+            && !self.cx.is_formed()
+            && self.cx.endpoint.peers.speaks_as(from).is_none()
         {
-            self.lobby.await_handshake(from, self.now);
+            self.cx.lobby.await_handshake(from, self.cx.now);
         }
         self.note_signs(&topic, payload, received.as_ref().err());
         if let Err(Refused::Frame(FrameError::ForeignCluster)) = &received {
             self.note_foreign_broadcast(&topic, payload);
             // Before it has joined, a node cannot tell its own cluster from another.
-            if !self.endpoint.has_joined() {
-                self.endpoint.check_key(&topic, payload)?;
+            if !self.cx.endpoint.has_joined() {
+                self.cx.endpoint.check_key(&topic, payload)?;
                 if let Topic::Broadcast { from } = &topic {
-                    self.lobby.defer_to_cluster(from, self.now);
+                    self.cx.lobby.defer_to_cluster(from, self.cx.now);
                 }
                 return Ok(());
             }
             self.on_foreign_frame(&topic, payload);
         }
         if let Err(Refused::Replayed) = &received
-            && self.endpoint.has_several
+            && self.cx.endpoint.has_several
         {
             return Ok(()); // It came by another broker before.
         }
         for incoming in received? {
             let is_client =
-                || !self.is_member(incoming.key) && !self.presence.tracks(&incoming.from);
+                || !self.cx.is_member(incoming.key) && !self.cx.presence.tracks(&incoming.from);
             // A node's roll call asks single nodes, and has no use for the paths.
             if incoming.body == Body::StatusRequest
                 && (matches!(topic, Topic::Broadcast { .. }) || is_client())
@@ -271,19 +273,20 @@ impl Replica {
             }
             self.on_incoming(incoming)?;
         }
-        for (name, key, incarnation) in self.endpoint.take_admitted() {
-            if key == self.endpoint.key {
+        for (name, key, incarnation) in self.cx.endpoint.take_admitted() {
+            if key == self.cx.endpoint.key {
                 self.on_duplicate_lives(&name, incarnation);
             }
             // The leader had to admit us first, and has not kept our requests.
-            if self.leader().as_ref() == Some(&name) {
-                self.requests.on_new_leader(self.now);
+            if self.cx.leader().as_ref() == Some(&name) {
+                self.cx.requests.on_new_leader(self.cx.now);
             }
-            self.presence.on_admitted(&name, key, incarnation);
-            let node = self.presence.get(&name);
-            self.outdated.sources |= node.is_some_and(|node| self.says_that_it_votes(node));
-            self.outdated.rank |= self.is_voter(key);
-            self.outdated.versions = true;
+            self.cx.presence.on_admitted(&name, key, incarnation);
+            let node = self.cx.presence.get(&name);
+            self.cx.outdated.sources |=
+                node.is_some_and(|node| self.cx.is_or_claims_to_be_voter(node));
+            self.cx.outdated.rank |= self.cx.is_voter(key);
+            self.cx.outdated.versions = true;
         }
         Ok(())
     }
@@ -295,7 +298,7 @@ impl Replica {
         payload: &[u8],
         retained: bool,
     ) -> Result<(), Refused> {
-        let ours = *node == self.endpoint.name;
+        let ours = *node == self.cx.endpoint.name;
         if payload.is_empty() {
             // An MQTT client removed a retained status: if it was ours, it is put back.
             if ours {
@@ -303,7 +306,7 @@ impl Replica {
             }
             return Ok(());
         }
-        let Endpoint { topics, ring, .. } = &self.endpoint;
+        let Endpoint { topics, ring, .. } = &self.cx.endpoint;
         let parsed = Status::parse(ring, topics.root(), node, payload);
         let is_foreign = matches!(parsed, Err(Refused::Tag));
         let foreign_role = is_foreign
@@ -320,14 +323,14 @@ impl Replica {
                 if ours {
                     self.put_status_back();
                 } else if self.was_tagged_before(node, payload) {
-                    self.presence.suspect(node, self.now);
+                    self.cx.presence.suspect(node, self.cx.now);
                 }
                 return Err(refused);
             }
         };
         let (key, incarnation) = claim.process();
         if !claim.is_online() {
-            self.endpoint.peers.on_end(key, incarnation);
+            self.cx.endpoint.peers.on_end(key, incarnation);
         }
         self.with_split_brain(|split, node, _| split.on_status(node, &claim));
         self.note_member(
@@ -335,8 +338,8 @@ impl Replica {
             claim.is_online().then_some(claim.node.role.as_str()),
             retained,
         );
-        if self.mode.is_elect() {
-            self.holders.on_status(&claim, self.now);
+        if self.cx.mode.is_elect() {
+            self.holders.on_status(&claim, self.cx.now);
         }
         if over == Link::FIRST {
             let (session, is_online) = (claim.session().id(incarnation), claim.is_online());
@@ -345,31 +348,31 @@ impl Replica {
         if retained {
             self.on_kept_birth();
         }
-        let of_voter = self.is_voter(claim.node.key);
+        let of_voter = self.cx.is_voter(claim.node.key);
         if ours {
             // A status that the broker kept is replaced by our birth anyway. Brokers may pass on to
             // each other what we said to one of them.
-            let is_live =
-                self.endpoint.incarnation == incarnation && self.live.contains(claim.session());
+            let is_live = self.cx.endpoint.incarnation == incarnation
+                && self.cx.live.contains(claim.session());
             if !(claim.is_online() && (is_live || retained)) {
                 self.put_status_back();
             } else if is_live {
-                self.lobby.on_allowed(claim.session().link);
-                self.lobby.on_own_status(self.now);
+                self.cx.lobby.on_allowed(claim.session().link);
+                self.cx.lobby.on_own_status(self.cx.now);
             }
-            self.outdated.rank |= of_voter;
+            self.cx.outdated.rank |= of_voter;
             return Ok(());
         }
         let is_starting = claim.node.role() == PresenceRole::Starting;
-        self.lobby.on_status(node, is_starting, self.now);
+        self.cx.lobby.on_status(node, is_starting, self.cx.now);
         let read = Read {
             over,
             retained,
-            proved: self.endpoint.peers.is_admitted(key, incarnation),
+            proved: self.cx.endpoint.peers.is_admitted(key, incarnation),
             watched: self.watching().watches(&claim.node),
         };
-        let meaning = self.presence.on_claim(claim, read, self.now);
-        self.outdated.rank |= of_voter;
+        let meaning = self.cx.presence.on_claim(claim, read, self.cx.now);
+        self.cx.outdated.rank |= of_voter;
         match meaning {
             Meaning::SessionEnded(session) if !retained => {
                 // A node that is gone no longer stands before us in the succession.
@@ -386,7 +389,7 @@ impl Replica {
     fn was_tagged_before(&self, node: &Name, payload: &[u8]) -> bool {
         let Endpoint {
             topics, retired, ..
-        } = &self.endpoint;
+        } = &self.cx.endpoint;
         !retired.is_insecure() && Status::parse(retired, topics.root(), node, payload).is_ok()
     }
 
@@ -398,8 +401,8 @@ impl Replica {
             lobby,
             body,
         } = incoming;
-        if self.endpoint.peers.is_admitted(key, incarnation) {
-            self.presence.on_heard(&from, key, incarnation);
+        if self.cx.endpoint.peers.is_admitted(key, incarnation) {
+            self.cx.presence.on_heard(&from, key, incarnation);
             self.on_same(&from, key, incarnation);
             if self.pair.as_ref().is_some_and(Pair::awaits_peer) {
                 self.with_pair(|pair, node, _| pair.on_fresh_frame(node, &from, incarnation));
@@ -425,19 +428,19 @@ impl Replica {
                 self.on_polled(from, facts, consumers.unwrap_or_default());
             }
             (Body::Stale(_), _) => {}
-            _ if self.phase != Phase::Running => {}
-            (Body::Duplicate(duplicate), true) if key == self.endpoint.key => {
+            _ if self.cx.phase != Phase::Running => {}
+            (Body::Duplicate(duplicate), true) if key == self.cx.endpoint.key => {
                 self.on_duplicate(&from, incarnation, duplicate);
             }
             (Body::Hello(hello), true) => self.on_hello(&from, (key, incarnation), hello),
-            (Body::Consensus(_, Some(to)), false) if to != self.endpoint.key => {}
+            (Body::Consensus(_, Some(to)), false) if to != self.cx.endpoint.key => {}
             (Body::Consensus(..), false) if self.is_silent() => {}
             (Body::Consensus(message, _), false) => {
                 if let raft::message::Body::TimeoutNow(_) = message.body {
                     self.hand_over.offered(key);
                 }
                 if let Some(pair) = &mut self.pair {
-                    pair.on_heard(key, self.now);
+                    pair.on_heard(key, self.cx.now);
                 }
                 self.on_consensus(&from, (key, incarnation), message);
             }
@@ -463,15 +466,20 @@ impl Replica {
             (Body::BackingRelease(through), true) => {
                 self.backing
                     .promise
-                    .on_release(incarnation, through, self.now)
+                    .on_release(incarnation, through, self.cx.now)
             }
             (Body::TakeOver(order), true) => self.on_take_over(order),
             (Body::Request(request), false) => self.serve(request, Origin::Remote(from)),
             (Body::Reply(reply), false) => {
-                let has_namesake = self.endpoint.peers.has_namesake(&reply.answer, &from, key);
-                self.requests
+                let has_namesake = self
+                    .cx
+                    .endpoint
+                    .peers
+                    .has_namesake(&reply.answer, &from, key);
+                self.cx
+                    .requests
                     .answered_by(reply.number, &from, key, has_namesake);
-                self.on_reply(reply);
+                self.cx.on_reply(reply);
             }
             (Body::Watch(request), false) => self.watch_server().on_watch(&from, request),
             (Body::SaveRequest(request), false) => self.on_save_request(&from, request),
@@ -499,18 +507,18 @@ impl Replica {
 
     /// Tells what our own copy says; before anything is applied, it would deny what is there.
     fn answer_stale_read(&mut self, from: &Name, read: StaleRead, lobby: bool) {
-        if self.raft.is_none() || self.store.applied() == raft::Index(0) {
+        if self.cx.raft.is_none() || self.cx.store.applied() == raft::Index(0) {
             return;
         }
-        let reading = self.store.get(&read.key);
+        let reading = self.cx.store.get(&read.key);
         let key = read.key;
         self.answer_where_asked(from, lobby, &Body::Stale(Stale { key, reading }));
     }
 
     fn answer_where_asked(&mut self, from: &Name, lobby: bool, answer: &Body) {
         match lobby {
-            true => self.endpoint.send_in_lobby(from, answer),
-            false => self.endpoint.send(from, answer),
+            true => self.cx.endpoint.send_in_lobby(from, answer),
+            false => self.cx.endpoint.send(from, answer),
         }
     }
 }

@@ -18,49 +18,36 @@
 
 mod backing;
 mod consensus;
-mod direct;
+
 mod disk;
 mod ephemeral;
 mod exclusivity;
+mod getters;
 mod identity;
 mod inputs;
 
 mod leadership;
-mod load;
+
 mod members;
 mod pair;
 mod serve;
 mod split_brain;
 mod status;
 mod survivors;
-mod wall_clock;
 
-use std::time::Duration;
-
-use protocol::channel::endpoint::Endpoint;
-use protocol::channel::keys::{Incarnation, Nonces};
-use protocol::channel::link::Live;
-use protocol::name::{Metric, Name};
-use protocol::state::store::Store;
-use protocol::topic::Topics;
-use protocol::wire::{Body, Holds, from_slice, name};
-use raft::{ClientId, Durable, Lease, NodeKey, Raft, Settings, Time};
+use protocol::wire::Body;
+use raft::{Durable, Lease, Raft, Time};
 
 use crate::backing::Promise;
-use crate::client::requests::Requests;
-use crate::failover::Failover;
-use crate::formation::Lobby;
-use crate::interface::{Backlog, Config, Effect, Environment, Event, Input, StartError, Storage};
-use crate::mode::Mode;
+use crate::context::{Context, Phase};
+use crate::interface::{Backlog, Config, Effect, Environment, Event, Input, StartError};
 use crate::pair::Pair;
+use crate::presence::PresenceEvent;
 use crate::presence::session_plan::SessionPlan;
-use crate::presence::{Presence, PresenceEvent};
 use crate::service_records::ServiceRecords;
 use crate::split_brain::{SplitBrain, SummaryCache};
 use crate::trouble::Trouble;
 use backing::Backing;
-use consensus::ConsensusState;
-use direct::DirectPaths;
 use disk::compaction::Compaction;
 use disk::hung_disk::DiskProgress;
 use identity::duplicates::Duplicates;
@@ -90,42 +77,11 @@ pub use serve::tasks::RecordLease;
 pub use status::consumers::KEEP_SESSIONS;
 pub use status::sizes::Sizes;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Phase {
-    Waiting,
-    Probing { since: Time, until: Time },
-    Running,
-    Stopped,
-}
-
 /// One node of a cluster, as a pure state machine.
 pub struct Replica {
-    mode: Mode,
-    storage: Storage,
-    endpoint: Endpoint,
-    lobby: Lobby,
-    presence: Presence,
-    /// The requests of callers in this process.
-    requests: Requests,
-    store: Store,
+    cx: Context,
     services: ServiceRecords,
-    raft: Option<Raft>,
-    consensus: ConsensusState,
-    options: raft::Options,
-    phase: Phase,
-    /// The sessions that are up; none while no broker is reachable, and no node directly.
-    live: Live,
-    direct: DirectPaths,
-    /// The metric that other nodes see. It follows from `preference`.
-    metric: Metric,
-    /// The node holds the log for others and applies nothing.
-    witness: bool,
-    outdated: Outdated,
-    now: Time,
-    /// The wall clock when `now` was zero, in microseconds since the Unix epoch.
-    wall_clock_offset: Option<i128>,
     backlog: Backlog,
-    effects: Vec<Effect>,
     // `identity`
     name_probe: NameProbe,
     duplicates: Duplicates,
@@ -176,18 +132,6 @@ pub struct Replica {
     reported_troubles: Vec<Trouble>,
 }
 
-/// The derived values that have to be worked out again at the end of the step.
-struct Outdated {
-    /// This node's place among the candidates.
-    rank: bool,
-    /// The voters that an observer can fetch from.
-    sources: bool,
-    /// The frame version of broadcasts.
-    versions: bool,
-    /// The largest size of a message.
-    limits: bool,
-}
-
 impl Replica {
     /// A node with what its disk gave back. `seed` must be unpredictable: the incarnation and
     /// every challenge come from it.
@@ -201,144 +145,50 @@ impl Replica {
         seed: [u8; 32],
         now: Time,
     ) -> Result<Replica, StartError> {
-        let topics = Topics::new(&config.prefix, &config.cluster)?;
-        let holds = match formation {
-            Some(record) => from_slice(record).map_err(|e| StartError::Formation(e.to_string()))?,
-            None => Holds::Nothing,
-        };
-        if durable != Durable::default() && !matches!(holds, Holds::Formed(_)) {
-            return Err(StartError::Unfinished);
-        }
-        // A tiebreaker would let both sides of a partitioned broker continue with the keys.
-        let tiebreaker = config
-            .tiebreaker
-            .filter(|_| !config.witness && config.replicas.is_none());
-        let pair = tiebreaker.map(|tiebreaker| {
+        let cx = Context::new(&config, formation, durable, seed, now)?;
+        let pair = config.effective_tiebreaker().map(|tiebreaker| {
             let options = crate::pair::Options {
                 key: config.key,
                 tiebreaker,
                 take_over_after: config.take_over_after,
                 boot: config.boot,
                 notes: config.pair_notes.as_deref(),
-                has_log: matches!(holds, Holds::Formed(_)),
+                has_log: cx.is_formed(),
             };
             Pair::new(&options, now)
         });
-        let Config {
-            name,
-            key,
-            plan,
-            metric,
-            tags,
-            settings,
-            fixes_lease,
-            has_leader_work,
-            raft: options,
-            failover,
-            services,
-            ring,
-            version,
-            hand_over,
-            follows_clear_changes,
-            mode,
-            autopilot,
-            replicas,
-            storage,
-            scales_down,
-            relinquish_timeout,
-            frame_version,
-            witness,
-            brokers,
-            has_broker,
-            bounds,
-            machine,
-            has_local_clients,
-            bequest,
-            ..
-        } = config;
-        if let Holds::Accepted(record) = &holds
-            && record.voters.contains_key(&key)
-            && record.witnesses.contains(&key) != witness
-        {
-            return Err(StartError::Witness);
-        }
-        if Replica::beyond(&durable, frame_version) {
-            return Err(StartError::FrameVersion(frame_version));
-        }
-        let mut nonces = Nonces::new(&seed);
-        let mut incarnation = [0; 16];
-        incarnation[..8].copy_from_slice(&nonces.draw().to_be_bytes());
-        incarnation[8..].copy_from_slice(&nonces.draw().to_be_bytes());
-        let client = ClientId(nonces.draw());
-        let incarnation = Incarnation(incarnation);
-        let mut endpoint = Endpoint::new(name.clone(), key, incarnation, topics, ring, nonces)
-            .speaking(frame_version)
-            .asking_for_lease(failover.map(Failover::lease));
-        endpoint.tiebreaker = tiebreaker.map(|kind| kind as u8);
-        endpoint.has_several = has_local_clients;
-        // A pre-vote after a will delays writes by a round trip, which only a plain node with the default lease notices.
-        let is_patient = options.election_timeout > raft::Options::default().election_timeout;
-        let rides_out_outages = mode.is_elect() || failover.is_some() || is_patient;
-        let set_lease = failover.map_or(settings.lease(), |it| it.long_lease(Duration::ZERO));
-        let longest_lease = Settings::LONG_LEASE.max(set_lease);
-        let promise = Promise::new(client.0, settings.with_lease(longest_lease), now);
-        let mut replica = Replica {
-            storage,
-            mode,
-            endpoint,
-            lobby: Lobby::new(name, key, plan, settings, witness, holds)
-                .refounding(mode.is_elect()),
-            presence: Presence::default(),
-            requests: Requests::new(client),
-            store: Store::default().bounded(bounds),
-            raft: None,
-            consensus: ConsensusState::new(durable),
-            // Programs for 1.2.1 may each set another timeout.
-            options: raft::Options {
-                covers_lease: mode.is_elect() || options.covers_lease,
-                rides_out_outages,
-                // Any other node would have to listen for the longest lease before it leads.
-                reconnect_wait: u32::from(mode.is_elect()) * Settings::default().lease(),
-                ..options
-            },
-            phase: Phase::Waiting,
-            live: Live::default(),
-            direct: DirectPaths::new(has_broker),
-            metric,
-            witness,
-            outdated: Outdated {
-                rank: true,
-                sources: true,
-                versions: true,
-                limits: true,
-            },
+        let longest_lease = config.longest_lease();
+        let promise = Promise::new(
+            cx.requests.client().0,
+            config.settings.with_lease(longest_lease),
             now,
-            wall_clock_offset: None,
+        );
+        let mut replica = Replica {
+            cx,
             backlog: Backlog::default(),
-            effects: Vec::new(),
             name_probe: NameProbe::new(now),
             duplicates: Duplicates::default(),
-            split_brain: SplitBrain::new(mode, longest_lease),
+            split_brain: SplitBrain::new(config.mode, longest_lease),
             log_summary: SummaryCache::default(),
-            membership: Membership::new(),
-            autopilot: AutopilotState::new(autopilot),
-            growth: Growth::new(scales_down),
-            metric_votes: MetricVotes::new(hand_over.unwrap_or_default().hold),
+            membership: Membership::default(),
+            autopilot: AutopilotState::new(config.autopilot),
+            growth: Growth::new(config.scales_down),
+            metric_votes: MetricVotes::new(config.hand_over.unwrap_or_default().hold),
             pair,
-            services,
+            services: config.services,
             set_aside: None,
             quorum: Quorum::default(),
             roll_call: RollCall::default(),
             voter_reports: VoterReports::default(),
-            preference: Preference::new(metric),
+            preference: Preference::new(config.metric),
             lease_at_cut_off: None,
             survivors: None,
             holders: ephemeral::Holders::default(),
-            backing: Backing::new(promise, replicas),
+            backing: Backing::new(promise, config.replicas),
             skipped_tokens: 0,
-            transfers: Transfers::new(relinquish_timeout),
-            hand_over: HandOverState::new(hand_over, follows_clear_changes),
-            pace: Pace::new(failover, fixes_lease, has_leader_work),
+            transfers: Transfers::new(config.relinquish_timeout),
+            hand_over: HandOverState::new(config.hand_over, config.follows_clear_changes),
+            pace: Pace::new(config.failover, config.fixes_lease, config.has_leader_work),
             leaving: None,
             serving: Serving::default(),
             lease_clock: LeaseClock::default(),
@@ -346,20 +196,20 @@ impl Replica {
             tasks: Tasks::default(),
             tokens: Tokens::default(),
             watches: Watches::default(),
-            compaction: Compaction::new(bounds.log_bytes),
+            compaction: Compaction::new(config.bounds.log_bytes),
             disk: DiskProgress::default(),
-            board: StatusBoard::new(tags, version, brokers),
-            site: Site::new(machine),
+            board: StatusBoard::new(config.version.clone(), config.brokers.clone()),
+            site: Site::new(config.machine),
             poll: Poll::default(),
             reported_troubles: Vec::new(),
         };
-        replica.inherit(bequest);
+        replica.inherit(config.bequest);
         Ok(replica)
     }
 
     /// The client id, Last Will and subscriptions for each session with a broker.
     pub fn session_plan(&self) -> SessionPlan {
-        SessionPlan::of(&self.endpoint).ephemeral(self.storage.is_ephemeral())
+        SessionPlan::of(&self.cx.endpoint).ephemeral(self.cx.storage.is_ephemeral())
     }
 
     /// Takes what has happened, all at once, and returns what is to be done, in order.
@@ -374,35 +224,40 @@ impl Replica {
             wall_clock,
             backlog,
         } = environment;
-        if let Some(shown) = wall_clock {
-            self.follow_wall_clock(shown, now);
+        if wall_clock.is_some_and(|shown| self.cx.follow_wall_clock(shown, now)) {
+            self.tokens.on_clock_set();
+            self.redate_leadership();
         }
-        self.now = self.now.max(now);
+        self.cx.now = self.cx.now.max(now);
         self.backlog = backlog;
-        self.consensus.ticked = false;
+        self.cx.consensus.ticked = false;
         for input in inputs {
             self.take(input);
         }
         self.settle();
-        std::mem::take(&mut self.effects)
+        std::mem::take(&mut self.cx.effects)
     }
 
     /// When to step with [`Input::Tick`] if nothing happens before.
     pub fn next_deadline(&self) -> Option<Time> {
-        let running = self.phase == Phase::Running;
-        let probing = match self.phase {
+        let running = self.cx.phase == Phase::Running;
+        let probing = match self.cx.phase {
             Phase::Probing { until, .. } => Some(until),
             Phase::Waiting => self.offline_start(),
             Phase::Running | Phase::Stopped => None,
         };
-        let lobby = self.lobby.deadline().filter(|_| running && self.can_work());
+        let lobby = self
+            .cx
+            .lobby
+            .deadline()
+            .filter(|_| running && self.can_work());
         let status = self.status_is_due().then_some(self.board.next_at);
         let deadlines = [
             probing,
             lobby,
             status,
-            self.board.role_at.filter(|at| running && *at > self.now),
-            self.raft.as_ref().and_then(Raft::next_deadline),
+            self.board.role_at.filter(|at| running && *at > self.cx.now),
+            self.cx.raft.as_ref().and_then(Raft::next_deadline),
             self.roll_call_deadline()
                 .filter(|_| running && self.can_work()),
             self.duplicates_deadline()
@@ -410,9 +265,9 @@ impl Replica {
             self.split_brain.deadline(&self.situation()),
             self.quorum_deadline()
                 .filter(|_| running && self.can_work()),
-            match self.is_led() {
-                true => self.requests.deadline(),
-                false => self.requests.expiry(),
+            match self.cx.is_led() {
+                true => self.cx.requests.deadline(),
+                false => self.cx.requests.expiry(),
             },
             self.probe_deadline(),
             self.poll_deadline(),
@@ -427,14 +282,14 @@ impl Replica {
             self.held_reads_deadline(),
             self.confirmed_reads_deadline(),
             self.watches
-                .deadline(&self.store, self.now)
-                .filter(|_| self.has_state()),
+                .deadline(&self.cx.store, self.cx.now)
+                .filter(|_| self.cx.has_state()),
             self.ledger_deadline(),
             self.tasks_deadline(),
             self.compaction_deadline(),
             self.disk
                 .deadline()
-                .filter(|_| self.phase != Phase::Stopped),
+                .filter(|_| self.cx.phase != Phase::Stopped),
         ];
         deadlines.into_iter().flatten().min()
     }
@@ -457,8 +312,8 @@ impl Replica {
 
     /// Decides what other clusters and the pair's peer allow, before any request is served.
     fn update_permissions(&mut self) {
-        if self.is_led() {
-            self.lobby.evidence.on_leader();
+        if self.cx.is_led() {
+            self.cx.lobby.evidence.on_leader();
         }
         self.with_split_brain(|split, node, nonces| {
             split.take_stance(node, nonces);
@@ -481,10 +336,10 @@ impl Replica {
             split.consider_refounding(node);
         });
         self.see_to_tasks();
-        let proposals = std::mem::take(&mut self.consensus.proposals);
+        let proposals = std::mem::take(&mut self.cx.consensus.proposals);
         match proposals.is_empty() {
             false => self.consensus(raft::Input::Propose(proposals)),
-            true if self.consensus.ticked => {}
+            true if self.cx.consensus.ticked => {}
             true => self.consensus(raft::Input::Tick),
         }
     }
@@ -492,7 +347,7 @@ impl Replica {
     /// Answers reads and watches, which must see all that this step has applied.
     fn serve_applied_state(&mut self) {
         self.compact();
-        self.room.update_level(&self.store);
+        self.room.update_level(&self.cx.store);
         self.answer_confirmed_reads();
         self.watch_server().serve();
         self.forget_export();
@@ -516,18 +371,18 @@ impl Replica {
         self.follow_agreed();
         // The agreed list may have added presence events.
         self.look_for_workers();
-        for event in self.presence.take_events() {
+        for event in self.cx.presence.take_events() {
             self.track_stops(&event);
             if let (Some(pair), PresenceEvent::Departed(node)) = (&mut self.pair, &event) {
                 pair.on_departed(node.key);
             }
-            let of_voter = self.is_voter(event.node().key);
-            self.outdated.rank |= of_voter;
+            let of_voter = self.cx.is_voter(event.node().key);
+            self.cx.outdated.rank |= of_voter;
             self.voter_reports.is_stale |= of_voter;
             // Observers come and go by the thousand, and each look goes through all of them.
-            self.outdated.sources |= self.says_that_it_votes(event.node());
+            self.cx.outdated.sources |= self.cx.is_or_claims_to_be_voter(event.node());
             if self.watching().watches(event.node()) {
-                self.event(Event::Presence(event));
+                self.cx.event(Event::Presence(event));
             }
         }
         self.keep_pair();
@@ -540,47 +395,47 @@ impl Replica {
         self.with_split_brain(|split, node, nonces| split.announce_stance(node, nonces));
         self.keep_backing();
         self.update_rank();
-        self.update_limits();
-        self.update_broadcast_version();
+        self.cx.update_limits();
+        self.cx.update_broadcast_version();
         self.update_sources();
         self.keep_polling();
         self.report_troubles();
         self.publish_status();
         self.publish_leader();
-        self.flush_publishes();
+        self.cx.flush_publishes();
     }
 
     fn pass_time(&mut self) {
-        if let Phase::Probing { until, .. } = self.phase
-            && self.now >= until
+        if let Phase::Probing { until, .. } = self.cx.phase
+            && self.cx.now >= until
         {
             self.run();
         }
-        if self.offline_start().is_some_and(|at| self.now >= at) {
+        if self.offline_start().is_some_and(|at| self.cx.now >= at) {
             self.run();
         }
-        self.name_probe.on_time(self.now);
-        self.outdated.versions |= self.endpoint.peers.on_time(self.now);
-        if self.phase != Phase::Running || !self.can_work() {
+        self.name_probe.on_time(self.cx.now);
+        self.cx.outdated.versions |= self.cx.endpoint.peers.on_time(self.cx.now);
+        if self.cx.phase != Phase::Running || !self.can_work() {
             return;
         }
         self.measure();
-        if !self.is_formed() {
-            let is_admitting = self.endpoint.peers.is_admitting(self.now);
-            let link_time = self.link_time().max(2 * self.unanswered_probe());
-            self.lobby.set_pace(link_time, is_admitting);
+        if !self.cx.is_formed() {
+            let is_admitting = self.cx.endpoint.peers.is_admitting(self.cx.now);
+            let link_time = self.cx.link_time().max(2 * self.unanswered_probe());
+            self.cx.lobby.set_pace(link_time, is_admitting);
         }
-        let step = self.lobby.on_time(self.now);
+        let step = self.cx.lobby.on_time(self.cx.now);
         self.form(step);
-        if self.lobby.formation().is_none() {
-            let step = self.lobby.alone(self.now);
+        if self.cx.lobby.formation().is_none() {
+            let step = self.cx.lobby.alone(self.cx.now);
             self.form(step);
         }
         self.split_brain
-            .set_standing_by(self.lobby.stands_by(self.now), self.now);
-        match self.lobby.due(self.now) {
-            Some((Some(to), hello)) => self.endpoint.send_in_lobby(&to, &Body::Hello(hello)),
-            Some((None, hello)) => self.endpoint.broadcast_in_lobby(&Body::Hello(hello)),
+            .set_standing_by(self.cx.lobby.stands_by(self.cx.now), self.cx.now);
+        match self.cx.lobby.due(self.cx.now) {
+            Some((Some(to), hello)) => self.cx.endpoint.send_in_lobby(&to, &Body::Hello(hello)),
+            Some((None, hello)) => self.cx.endpoint.broadcast_in_lobby(&Body::Hello(hello)),
             None => {}
         }
         self.watch_quorum();
@@ -592,48 +447,5 @@ impl Replica {
         });
         self.check_duplicates();
         self.call_the_roll();
-    }
-
-    fn is_member(&self, key: NodeKey) -> bool {
-        let raft = self.raft.as_ref();
-        raft.is_some_and(|raft| raft.configuration().is_member(key))
-    }
-
-    fn is_voter(&self, key: NodeKey) -> bool {
-        let raft = self.raft.as_ref();
-        raft.is_some_and(|raft| raft.configuration().is_voter(key))
-    }
-
-    // Out.
-
-    fn flush_publishes(&mut self) {
-        for publish in self.endpoint.take_out() {
-            self.effects.push(Effect::Publish(publish));
-        }
-    }
-
-    fn event(&mut self, event: Event) {
-        self.effects.push(Effect::Event(event));
-    }
-
-    /// Whether [`Replica::name_of`] knows a name.
-    fn has_name(&self, key: NodeKey) -> bool {
-        let raft = self.raft.as_ref();
-        key == self.endpoint.key
-            || raft.is_some_and(|raft| raft.configuration().name(key).is_some())
-            || self.endpoint.peers.name(key).is_some()
-    }
-
-    fn name_of(&self, key: NodeKey) -> Option<Name> {
-        if key == self.endpoint.key {
-            return Some(self.endpoint.name.clone());
-        }
-        let configured = self
-            .raft
-            .as_ref()
-            .and_then(|raft| raft.configuration().name(key));
-        configured
-            .and_then(name)
-            .or_else(|| self.endpoint.peers.name(key).cloned())
     }
 }

@@ -11,12 +11,13 @@ use protocol::wire::{Body, Hello, PairStatus, Tiebreaker, Write};
 use raft::{MemberChange, NodeKey, Raft, Time};
 
 use super::split_brain::situation;
+use crate::context::Phase;
 use crate::interface::{Effect, Event, TransferReason};
 use crate::pair::flag::Flag;
 use crate::pair::tiebreak::{self, Owner};
 use crate::pair::{Action, Loss, Pair, PairEvent, Situation};
 use crate::presence::Interest;
-use crate::replica::{Phase, Replica};
+use crate::replica::Replica;
 use crate::trouble::Trouble;
 
 macro_rules! pair_situation {
@@ -24,18 +25,18 @@ macro_rules! pair_situation {
         Situation {
             node: situation!($node),
             split_brain: &$node.split_brain,
-            peers: &$node.endpoint.peers,
-            requests: &$node.requests,
-            ring: &$node.endpoint.ring,
+            peers: &$node.cx.endpoint.peers,
+            requests: &$node.cx.requests,
+            ring: &$node.cx.endpoint.ring,
             other_key: &$node.site.other_key,
-            reaches_broker: $node.reaches_broker(),
+            reaches_broker: $node.cx.reaches_broker(),
             machine: $node.site.machine,
             hosts_broker: $node.site.is_local[0],
-            is_cut_off: $node.live.is_empty(),
+            is_cut_off: $node.cx.live.is_empty(),
             is_leaving: $node.leaving.is_some() || $node.interest() == Interest::Stopping,
             is_transferring: !$node.transfers.is_idle(),
             has_hung_disk: $node.disk.trouble().is_some(),
-            disk_wait: $node.disk.wait($node.now),
+            disk_wait: $node.disk.wait($node.cx.now),
         }
     };
 }
@@ -71,16 +72,10 @@ impl Replica {
         }
         let node = pair_situation!(self);
         let Some(pair) = &mut self.pair else { return };
-        input(pair, &node, &mut self.endpoint.nonces);
+        input(pair, &node, &mut self.cx.endpoint.nonces);
         for action in pair.take_actions() {
             self.carry_out_for_pair(action);
         }
-    }
-
-    /// Whether another node's process was started with the same tiebreaker as this one.
-    pub(super) fn shares_tiebreaker(&self, key: NodeKey) -> bool {
-        let pair = self.pair.as_ref();
-        pair.is_some_and(|pair| pair.shares_tiebreaker(&self.endpoint.peers, key))
     }
 
     /// Whether this node has a tiebreaker, and the cluster has too few voters to do without.
@@ -95,13 +90,19 @@ impl Replica {
     /// Whether no claim may begin, because the peer may take over before its end.
     pub(crate) fn awaits_permit(&self) -> bool {
         let pair = self.pair.as_ref();
-        pair.is_some_and(|pair| pair.awaits_permit(Duration::MAX, self.raft.as_ref(), self.now))
+        pair.is_some_and(|pair| {
+            pair.awaits_permit(Duration::MAX, self.cx.raft.as_ref(), self.cx.now)
+        })
     }
 
     pub(super) fn lacks_permit_for_lease(&self) -> bool {
-        let both = self.pair.as_ref().zip(self.raft.as_ref());
+        let both = self.pair.as_ref().zip(self.cx.raft.as_ref());
         both.is_some_and(|(pair, raft)| {
-            pair.awaits_permit(raft.configuration().settings.lease(), Some(raft), self.now)
+            pair.awaits_permit(
+                raft.configuration().settings.lease(),
+                Some(raft),
+                self.cx.now,
+            )
         })
     }
 
@@ -112,12 +113,12 @@ impl Replica {
 
     /// Whether this node has a session, or works without one.
     pub(super) fn can_work(&self) -> bool {
-        !self.live.is_empty() || self.may_work_offline()
+        !self.cx.live.is_empty() || self.may_work_offline()
     }
 
     /// When a member of a pair that has had no session runs without one.
     pub(super) fn offline_start(&self) -> Option<Time> {
-        let waits = self.phase == Phase::Waiting && self.is_formed();
+        let waits = self.cx.phase == Phase::Waiting && self.cx.is_formed();
         self.pair.as_ref().filter(|_| waits).map(Pair::starts_at)
     }
 
@@ -129,9 +130,9 @@ impl Replica {
     pub(super) fn pair_troubles(&self) -> [Option<Trouble>; 3] {
         let is_silent = |key| {
             self.autopilot
-                .has_been(key, false, Duration::ZERO, self.now)
+                .has_been(key, false, Duration::ZERO, self.cx.now)
         };
-        let root = self.endpoint.topics.root();
+        let root = self.cx.endpoint.topics.root();
         self.ask_pair(|pair, node| pair.troubles(node, self.no_quorum().as_ref(), root, is_silent))
     }
 
@@ -153,8 +154,8 @@ impl Replica {
 
     pub(super) fn count_pairing(&mut self, changes: &[MemberChange]) {
         if let Some(count) = self.ask_pair(|pair, node| pair.count_pairing(node, changes)) {
-            self.propose_own(Write::Own(vec![count]));
-            let proposals = std::mem::take(&mut self.consensus.proposals);
+            self.cx.propose_own(Write::Own(vec![count]));
+            let proposals = std::mem::take(&mut self.cx.consensus.proposals);
             self.consensus(raft::Input::Propose(proposals));
         }
     }
@@ -174,7 +175,7 @@ impl Replica {
     /// A session with a broker has begun or ended, or the cluster key has changed.
     pub(super) fn on_pair_session(&mut self, was_cut_off: bool) {
         if let Some(pair) = &mut self.pair {
-            pair.on_session(was_cut_off, self.now);
+            pair.on_session(was_cut_off, self.cx.now);
         }
     }
 
@@ -183,7 +184,7 @@ impl Replica {
     }
 
     pub(super) fn on_flag(&mut self, owner: &Name, payload: &[u8], is_read: bool) {
-        let Endpoint { ring, topics, .. } = &self.endpoint;
+        let Endpoint { ring, topics, .. } = &self.cx.endpoint;
         let flag = Flag::parse(ring, &topics.flag(owner), payload);
         self.with_pair(|pair, node, _| pair.on_flag(node, owner, flag, is_read));
     }
@@ -199,7 +200,7 @@ impl Replica {
     // Each step. Each part sees what the actions of the one before have changed.
 
     pub(super) fn keep_timed_take_over(&mut self) {
-        if self.phase == Phase::Running {
+        if self.cx.phase == Phase::Running {
             self.with_pair(|pair, node, _| pair.keep_timed_take_over(node));
         }
     }
@@ -211,12 +212,12 @@ impl Replica {
             self.lease_at_cut_off = None;
             self.announce_sessions();
             self.watch_quorum();
-            self.event(Event::StatusChanged);
+            self.cx.event(Event::StatusChanged);
         }
     }
 
     pub(super) fn keep_pair(&mut self) {
-        if self.raft.is_none() {
+        if self.cx.raft.is_none() {
             return;
         }
         self.with_pair(|pair, node, _| pair.follow_peer(node));
@@ -231,7 +232,7 @@ impl Replica {
     /// Metrics that differ decide by themselves who leads.
     fn may_hand_over_to(&self, key: NodeKey) -> bool {
         self.hand_over.is_allowed()
-            && !self.lease_clock.has_doubtful_claim(&self.store)
+            && !self.lease_clock.has_doubtful_claim(&self.cx.store)
             && self.metric_of(key) == Some(self.own_rank())
             && !self.is_stopping(key)
             && self.may_change_voters()
@@ -243,7 +244,9 @@ impl Replica {
         match action {
             Action::Tiebreak(action, peer) => self.carry_out_tiebreak(action, peer),
             Action::SetPatience(patience) => {
-                let Some(raft) = &mut self.raft else { return };
+                let Some(raft) = &mut self.cx.raft else {
+                    return;
+                };
                 let before = raft.quorum_timeout();
                 raft.set_quorum_patience(patience);
                 // The patience shrinks when the link turns out to be fast again, and may then be over already.
@@ -257,17 +260,18 @@ impl Replica {
                     self.send_hello(&rival, key, true);
                 }
                 self.probe();
-                let probe = self.endpoint.last_out().cloned().unwrap_or_default();
+                let probe = self.cx.endpoint.last_out().cloned().unwrap_or_default();
                 self.with_pair(|pair, node, _| pair.on_asked(node, probe));
             }
             Action::ReadHint => self
+                .cx
                 .effects
-                .push(Effect::Read(self.endpoint.topics.leader())),
-            Action::Propose(writes) => drop(self.propose_own(Write::Own(writes))),
+                .push(Effect::Read(self.cx.endpoint.topics.leader())),
+            Action::Propose(writes) => drop(self.cx.propose_own(Write::Own(writes))),
             Action::TakeOver(event) => self.take_over(event),
-            Action::SaveNotes(file) => self.effects.push(Effect::SavePairNotes(file)),
-            Action::Report(event) => self.event(Event::Pair(event)),
-            Action::StatusChanged => self.event(Event::StatusChanged),
+            Action::SaveNotes(file) => self.cx.effects.push(Effect::SavePairNotes(file)),
+            Action::Report(event) => self.cx.event(Event::Pair(event)),
+            Action::StatusChanged => self.cx.event(Event::StatusChanged),
         }
     }
 
@@ -275,27 +279,29 @@ impl Replica {
         use tiebreak::Action;
         let Endpoint {
             topics, name, ring, ..
-        } = &self.endpoint;
+        } = &self.cx.endpoint;
         match (action, peer) {
             (Action::Write(flag), _) => {
                 let topic = topics.flag(name);
                 let payload = flag.sign(ring, &topic);
                 let publish = Publish::retained(topic, payload);
-                self.effects.push(Effect::PublishOver(Link::FIRST, publish));
+                self.cx
+                    .effects
+                    .push(Effect::PublishOver(Link::FIRST, publish));
             }
-            (Action::Read(Owner::Own), _) => self.effects.push(Effect::Read(topics.flag(name))),
+            (Action::Read(Owner::Own), _) => self.cx.effects.push(Effect::Read(topics.flag(name))),
             (Action::Probe, _) => self.probe(),
-            (Action::CancelFence, _) => self.effects.push(Effect::CancelFence),
+            (Action::CancelFence, _) => self.cx.effects.push(Effect::CancelFence),
             (_, None) => {}
             (Action::Read(Owner::Peer), Some((_, peer))) => {
-                self.effects.push(Effect::Read(topics.flag(&peer)));
+                self.cx.effects.push(Effect::Read(topics.flag(&peer)));
             }
             (Action::Send(pairing), Some((_, peer))) => {
-                self.endpoint.send(&peer, &Body::Pairing(pairing));
+                self.cx.endpoint.send(&peer, &Body::Pairing(pairing));
             }
             (Action::Fence { is_repeated }, Some((_, peer))) => {
                 let delay = u32::from(is_repeated) * crate::pair::RECONNECT_GRACE;
-                self.effects.push(Effect::Fence(peer, delay));
+                self.cx.effects.push(Effect::Fence(peer, delay));
             }
             (Action::GoAlone, Some((key, peer))) => {
                 let (peer, by) = (peer.to_string(), self.tiebreaker());
@@ -319,8 +325,8 @@ impl Replica {
         self.skipped_tokens = floor;
         self.with_pair(|pair, node, _| pair.on_take_over(node, floor));
         // The last node of `elect` that has the keys need not be a member.
-        let input = match self.log_end_as_survivor().is_some() && self.reaches_broker() {
-            true => raft::Input::TakeOverAs(terms, self.endpoint.name.to_string()),
+        let input = match self.log_end_as_survivor().is_some() && self.cx.reaches_broker() {
+            true => raft::Input::TakeOverAs(terms, self.cx.endpoint.name.to_string()),
             false => raft::Input::TakeOver(terms),
         };
         self.go_alone(input, event);
@@ -328,14 +334,14 @@ impl Replica {
 
     /// Has consensus drop the other votes, and reports `event` if it did.
     fn go_alone(&mut self, input: raft::Input, event: Event) {
-        let configured_at = |node: &Replica| node.raft.as_ref().map(Raft::configuration_index);
+        let configured_at = |node: &Replica| node.cx.raft.as_ref().map(Raft::configuration_index);
         let before = configured_at(self);
         self.consensus(input);
         if configured_at(self) != before {
             self.split_brain.on_gone_alone();
             self.voter_reports.is_stale = true;
-            self.event(event);
-            self.event(Event::StatusChanged);
+            self.cx.event(event);
+            self.cx.event(Event::StatusChanged);
         }
     }
 }

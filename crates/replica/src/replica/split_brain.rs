@@ -8,55 +8,57 @@ use protocol::wire::{Body, Write};
 use raft::message::Body as Consensus;
 use raft::{Message, NodeKey};
 
+use crate::context::Phase;
 use crate::interface::Event;
 use crate::pair::{Pair, PairEvent};
-use crate::replica::{Phase, Replica};
+use crate::replica::Replica;
 use crate::split_brain::{Action, Situation, SplitBrain};
 
 /// A macro borrows single fields where a method would borrow the node, so `split_brain` can be changed meanwhile.
 macro_rules! situation {
     ($node:ident) => {
         $crate::split_brain::Situation {
-            now: $node.now,
-            clock: $node.wall_clock(),
-            name: &$node.endpoint.name,
-            key: $node.endpoint.key,
-            incarnation: $node.endpoint.incarnation,
-            mode: $node.mode,
+            now: $node.cx.now,
+            clock: $node.cx.wall_clock(),
+            name: &$node.cx.endpoint.name,
+            key: $node.cx.endpoint.key,
+            incarnation: $node.cx.endpoint.incarnation,
+            mode: $node.cx.mode,
             census: $node.backing.census.as_ref(),
-            witness: $node.witness,
-            is_running: $node.phase == Phase::Running,
+            witness: $node.cx.witness,
+            is_running: $node.cx.phase == Phase::Running,
             is_connected: $node.can_work(),
             is_silent: $node.is_silent(),
-            formation: $node.lobby.formation(),
-            cluster_id: $node.endpoint.cluster_id(),
-            evidence: &$node.lobby.evidence,
-            raft: $node.raft.as_ref(),
-            store: &$node.store,
+            formation: $node.cx.lobby.formation(),
+            cluster_id: $node.cx.endpoint.cluster_id(),
+            evidence: &$node.cx.lobby.evidence,
+            raft: $node.cx.raft.as_ref(),
+            store: &$node.cx.store,
             services: &$node.services,
             summary: &$node.log_summary,
-            presence: &$node.presence,
+            presence: &$node.cx.presence,
             agreed: &$node.roll_call.agreed,
-            is_led: $node.is_led(),
+            is_led: $node.cx.is_led(),
             has_impatient_peer: $node.pace.older_release.is_some()
                 || $node.pace.shorter_failover.is_some(),
             leaderless_since: $node.duplicates.leaderless_since,
-            applied_term: $node.consensus.applied_term,
-            queued_proposals: $node.consensus.proposals.len() as u64,
-            is_mixed: $node.is_mixed(),
+            leased_until: $node.cx.leased_until,
+            applied_term: $node.cx.consensus.applied_term,
+            queued_proposals: $node.cx.consensus.proposals.len() as u64,
+            is_mixed: $node.cx.is_mixed(),
             can_raise_tokens: $node.split_brain.has_token_floor()
-                && $node.all_speak(Write::RAISE_VERSION),
+                && $node.cx.all_speak(Write::RAISE_VERSION),
             pair_skipped_tokens: $node.pair_skipped_tokens(),
-            rejoins: $node.mode.is_elect()
+            rejoins: $node.cx.mode.is_elect()
                 || $node.pair.as_ref().is_some_and(Pair::takes_over_by_time),
             awaits_permit: $node.awaits_permit(),
             lacks_permit_for_lease: $node.lacks_permit_for_lease(),
             may_resume: $node
                 .pair
                 .as_ref()
-                .is_some_and(|pair| pair.may_resume($node.now)),
-            election_timeout: $node.options.election_timeout,
-            first_link_time: $node.first_link_time(),
+                .is_some_and(|pair| pair.may_resume($node.cx.now)),
+            election_timeout: $node.cx.options.election_timeout,
+            first_link_time: $node.cx.first_link_time(),
         }
     };
 }
@@ -73,7 +75,7 @@ impl Replica {
         input: impl FnOnce(&mut SplitBrain, &Situation<'_>, &mut Nonces) -> T,
     ) -> T {
         let node = situation!(self);
-        let result = input(&mut self.split_brain, &node, &mut self.endpoint.nonces);
+        let result = input(&mut self.split_brain, &node, &mut self.cx.endpoint.nonces);
         for action in self.split_brain.take_actions() {
             self.carry_out_split_brain(action);
         }
@@ -85,26 +87,26 @@ impl Replica {
             Action::Ask(name, key) => self.send_hello(&name, key, true),
             Action::Notify(name, key) => self.send_hello(&name, key, false),
             Action::AskStatus(key) => {
-                if let Some(name) = self.name_of(key) {
-                    self.endpoint.send(&name, &Body::StatusRequest);
+                if let Some(name) = self.cx.name_of(key) {
+                    self.cx.endpoint.send(&name, &Body::StatusRequest);
                 }
             }
             Action::Probe => self.probe(),
             Action::Consensus(input) => self.consensus(input),
             Action::Propose(write) => {
-                self.propose_own(write);
+                self.cx.propose_own(write);
             }
-            Action::RetryRequests => self.requests.on_new_leader(self.now),
-            Action::StatusChanged => self.event(Event::StatusChanged),
+            Action::RetryRequests => self.cx.requests.on_new_leader(self.cx.now),
+            Action::StatusChanged => self.cx.event(Event::StatusChanged),
             Action::KeepState(peer) => {
                 let peer = peer.to_string();
-                self.event(Event::Pair(PairEvent::KeepsState { peer }));
+                self.cx.event(Event::Pair(PairEvent::KeepsState { peer }));
             }
             Action::TakeOver(peer, loss) => self.outlast(&peer, loss),
             Action::Retire(other) => {
-                self.flush_publishes();
+                self.cx.flush_publishes();
                 self.shut_down();
-                self.event(Event::Retired(other));
+                self.cx.event(Event::Retired(other));
             }
         }
     }
@@ -121,8 +123,8 @@ impl Replica {
         );
         if let Consensus::TimeoutNow(request) = &message.body
             && request.released.is_some()
-            && request.clock <= self.now
-            && self.leader().as_ref() == Some(from)
+            && request.clock <= self.cx.now
+            && self.cx.leader().as_ref() == Some(from)
         {
             self.split_brain.on_lease_released(request.clock);
         }
@@ -135,17 +137,17 @@ impl Replica {
 
     /// Checks each broadcast of another cluster, since any of them may have renewed a lease.
     pub(super) fn note_foreign_broadcast(&mut self, topic: &Topic, payload: &Bytes) {
-        if self.mode.is_elect()
+        if self.cx.mode.is_elect()
             && matches!(topic, Topic::Broadcast { .. })
-            && let Some((_, sender)) = self.endpoint.foreign_sender(topic, payload)
+            && let Some((_, sender)) = self.cx.endpoint.foreign_sender(topic, payload)
         {
-            self.split_brain.on_foreign_broadcast(sender, self.now);
+            self.split_brain.on_foreign_broadcast(sender, self.cx.now);
         }
     }
 
     pub(super) fn on_foreign_frame(&mut self, topic: &Topic, payload: &Bytes) {
-        if self.split_brain.may_open_frame(self.now)
-            && let Some((name, key)) = self.endpoint.foreign_sender(topic, payload)
+        if self.split_brain.may_open_frame(self.cx.now)
+            && let Some((name, key)) = self.cx.endpoint.foreign_sender(topic, payload)
         {
             let is_broadcast = matches!(topic, Topic::Broadcast { .. });
             self.with_split_brain(|split, node, _| {
@@ -159,7 +161,9 @@ impl Replica {
         let is_alone = |raft: &raft::Raft| raft.configuration().member_count() == 1;
         // With `refound`, a program can take over from any number of voters.
         let is_ranked = || {
-            self.mode.is_elect() || self.is_in_pair() || self.raft.as_ref().is_some_and(is_alone)
+            self.cx.mode.is_elect()
+                || self.is_in_pair()
+                || self.cx.raft.as_ref().is_some_and(is_alone)
         };
         let pair = self.pair.as_ref().filter(|_| is_ranked());
         let without_pair = self.backing.census.as_ref().map(|_| self.skipped_tokens);

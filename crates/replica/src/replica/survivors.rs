@@ -41,17 +41,17 @@ struct Survivor {
 impl Replica {
     /// Carries out [`Input::TakeOver`](crate::Input::TakeOver). It does nothing unless the node waits for others.
     pub(super) fn order_take_over(&mut self) {
-        if self.mode.is_elect() && self.reaches_broker() {
+        if self.cx.mode.is_elect() && self.cx.reaches_broker() {
             self.split_brain.forget_superior();
             if self.awaits_keys() {
                 // Other nodes wait for the same hint.
-                let cleared = Publish::retained(self.endpoint.topics.leader(), Bytes::new());
-                self.effects.push(Effect::Publish(cleared));
-                self.lobby.evidence = Evidence::default();
+                let cleared = Publish::retained(self.cx.endpoint.topics.leader(), Bytes::new());
+                self.cx.effects.push(Effect::Publish(cleared));
+                self.cx.lobby.evidence = Evidence::default();
                 return;
             }
         }
-        let (incarnation, term) = (self.endpoint.incarnation.0, self.term());
+        let (incarnation, term) = (self.cx.endpoint.incarnation.0, self.cx.term());
         self.on_take_over(TakeOver { incarnation, term });
     }
 
@@ -59,27 +59,27 @@ impl Replica {
     pub(super) fn awaits_keys(&self) -> bool {
         let node = self.situation();
         matches!(
-            self.lobby.standing_trouble(),
+            self.cx.lobby.standing_trouble(),
             Some(
                 Trouble::KeysOffline { .. }
                     | Trouble::KeysOnDisk { .. }
                     | Trouble::Leaderless { .. }
             )
-        ) || self.lobby.awaits_founder(self.now)
+        ) || self.cx.lobby.awaits_founder(self.cx.now)
             || self.no_quorum().is_some()
                 && node.is_free_of_keys()
                 && node.cluster_has_keys()
                 && !node
                     .evidence
                     .peers_with_keys()
-                    .any(|peer| self.presence.get(peer).is_some())
+                    .any(|peer| self.cx.presence.get(peer).is_some())
     }
 
     pub(super) fn on_take_over(&mut self, order: TakeOver) {
         let outage = self.no_quorum();
         let is_meant =
-            order.incarnation == self.endpoint.incarnation.0 && order.term == self.term();
-        if is_meant && outage.is_some() && self.mode.is_elect() && self.reaches_broker() {
+            order.incarnation == self.cx.endpoint.incarnation.0 && order.term == self.cx.term();
+        if is_meant && outage.is_some() && self.cx.mode.is_elect() && self.cx.reaches_broker() {
             if !self.is_best_survivor(true) {
                 return;
             }
@@ -97,10 +97,10 @@ impl Replica {
 
     /// The end of this node's log, if it has keys and could take over.
     pub(super) fn log_end_as_survivor(&self) -> Option<LogPosition> {
-        let raft = self.raft.as_ref()?;
-        let could = self.mode.is_elect()
-            && !self.is_led()
-            && !self.witness
+        let raft = self.cx.raft.as_ref()?;
+        let could = self.cx.mode.is_elect()
+            && !self.cx.is_led()
+            && !self.cx.witness
             && !self.situation().is_free_of_keys();
         could.then(|| raft.last())
     }
@@ -117,7 +117,7 @@ impl Replica {
         let report = hello
             .report
             .as_ref()
-            .filter(|_| !hello.is_foreign_to(self.lobby.formation()));
+            .filter(|_| !hello.is_foreign_to(self.cx.lobby.formation()));
         round.has_leader |= report.is_some_and(|it| it.leads);
         let survivor = report.and_then(|report| {
             let order = TakeOver {
@@ -135,14 +135,20 @@ impl Replica {
             .census
             .as_ref()
             .is_some_and(|it| it.hears(name));
-        if self.presence.get(name).is_some_and(|node| node.key == key) || is_counted {
+        if self
+            .cx
+            .presence
+            .get(name)
+            .is_some_and(|node| node.key == key)
+            || is_counted
+        {
             round.answers.insert(key, survivor);
         }
     }
 
     /// Returns whether this node is the one to take over. If not, it asks the others, or `forwards` the order.
     pub(super) fn is_best_survivor(&mut self, forwards: bool) -> bool {
-        let (now, limit) = (self.now, self.time_limit(ANSWER_TIME, ANSWER_COMMITS));
+        let (now, limit) = (self.cx.now, self.cx.time_limit(ANSWER_TIME, ANSWER_COMMITS));
         let round = self
             .survivors
             .take()
@@ -152,14 +158,18 @@ impl Replica {
             answers: BTreeMap::new(),
             has_leader: false,
         });
-        let online = self.presence.active().filter(|node| node.role != OBSERVER);
+        let online = self
+            .cx
+            .presence
+            .active()
+            .filter(|node| node.role != OBSERVER);
         // After a partition of the broker, presence may have missed some.
         let counted = self.backing.census.iter().flat_map(|it| it.processes());
         let silent: BTreeMap<Name, NodeKey> = online
             .map(|it| (it.name.clone(), it.key))
             .chain(counted.map(|it| (it.name.clone(), it.key)))
             .filter(|(_, key)| {
-                *key != self.endpoint.key
+                *key != self.cx.endpoint.key
                     && !round.answers.contains_key(key)
                     && now.since(round.asked_at) < limit
             })
@@ -171,7 +181,7 @@ impl Replica {
         let rank = |end: LogPosition, key: NodeKey| (end.term, end.index, key);
         let own = self
             .log_end_as_survivor()
-            .map(|end| rank(end, self.endpoint.key));
+            .map(|end| rank(end, self.cx.endpoint.key));
         let others = round
             .answers
             .iter()
@@ -181,7 +191,8 @@ impl Replica {
             .max_by_key(|(rank, _)| *rank);
         let is_due = silent.is_empty() && !round.has_leader;
         if let Some((_, best)) = better.filter(|_| is_due && forwards) {
-            self.endpoint
+            self.cx
+                .endpoint
                 .send_in_lobby(&best.name, &Body::TakeOver(best.order));
         }
         let is_best = is_due && better.is_none();

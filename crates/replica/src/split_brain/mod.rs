@@ -144,11 +144,6 @@ impl SplitBrain {
         self.history.forget_leaders();
     }
 
-    /// A caller in this process counts on a lease until then.
-    pub(crate) fn on_lease_granted(&mut self, until: Time) {
-        self.retirement.note_lease(until);
-    }
-
     /// Whether a frame of another cluster id is to be opened now, to see who has sent it.
     pub(crate) fn may_open_frame(&mut self, now: Time) -> bool {
         self.others.may_open_frame(now)

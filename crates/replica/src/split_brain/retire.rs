@@ -76,8 +76,6 @@ pub(super) struct Retirement {
     propose_at: Time,
     /// The end is decided: the node of the other cluster, and when this node stops.
     decided: Option<(Name, Time)>,
-    /// Until when a caller in this process may count on a lease, which this node's log may lack.
-    leased_until: Time,
 }
 
 impl Retirement {
@@ -93,10 +91,6 @@ impl Retirement {
         self.other = (outcome == Outcome::Ours).then(|| (from.clone(), since));
         self.outcome = outcome;
         self.compared = Some((cluster, now));
-    }
-
-    pub(super) fn note_lease(&mut self, until: Time) {
-        self.leased_until = self.leased_until.max(until);
     }
 }
 
@@ -277,7 +271,7 @@ impl SplitBrain {
         let longest = node.log_summary().longest_lease;
         let since = node.leaderless_since;
         let in_log = longest.is_zero() || since.is_some_and(|at| node.now.since(at) >= longest);
-        in_log && node.now >= self.retirement.leased_until
+        in_log && node.now >= node.leased_until
     }
 
     /// Whether all claims have run out. A caller's lease may be for anything and last a year: it counts only for a
@@ -286,7 +280,7 @@ impl SplitBrain {
         let Some(since) = node.leaderless_since else {
             return false;
         };
-        let own = self.retirement.leased_until.min(since + OWN_LEASE_COUNTS);
+        let own = node.leased_until.min(since + OWN_LEASE_COUNTS);
         // An ordinary election is no time without a leader, but there is none without a majority.
         let election = match self.refounding.is_majority_lost() {
             true => Duration::ZERO,

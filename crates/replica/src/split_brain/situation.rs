@@ -49,6 +49,8 @@ pub(crate) struct Situation<'a> {
     /// Another node would not wait out this one's longest lease: it has an older release, or a shorter failover time.
     pub(crate) has_impatient_peer: bool,
     pub(crate) leaderless_since: Option<Time>,
+    /// Until when a caller in this process may count on a lease, which this node's log may lack.
+    pub(crate) leased_until: Time,
     /// The term of the last entry that was applied.
     pub(crate) applied_term: Term,
     /// How many commands are appended at the end of this step.

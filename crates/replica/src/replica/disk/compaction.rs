@@ -40,14 +40,14 @@ impl Compaction {
 impl Replica {
     /// Saves the state once the log has outgrown it, one piece a step.
     pub(crate) fn compact(&mut self) {
-        if self.raft.is_none() {
+        if self.cx.raft.is_none() {
             return;
         }
-        if !self.store.is_encoding() {
+        if !self.cx.store.is_encoding() {
             if self.compaction.bytes_since_snapshot < self.compaction.snapshot_bytes {
                 return;
             }
-            if self.witness {
+            if self.cx.witness {
                 return self.consensus(raft::Input::FetchSnapshot);
             }
         }
@@ -56,35 +56,35 @@ impl Replica {
 
     /// Encodes a piece of the state; once it is whole, it becomes the node's snapshot.
     pub(super) fn save_state(&mut self) {
-        if !self.store.is_encoding() {
-            self.store.begin_snapshot();
+        if !self.cx.store.is_encoding() {
+            self.cx.store.begin_snapshot();
             self.compaction.bytes_since_snapshot = 0;
         }
-        let piece = self.store.bounds().log_bytes / PIECES;
+        let piece = self.cx.store.bounds().log_bytes / PIECES;
         let piece = piece.clamp(1, PIECE);
-        if let Some((through, data)) = self.store.encode(piece) {
-            self.compaction.snapshot_bytes = self.store.bounds().log_bytes.max(data.len());
+        if let Some((through, data)) = self.cx.store.encode(piece) {
+            self.compaction.snapshot_bytes = self.cx.store.bounds().log_bytes.max(data.len());
             self.consensus(raft::Input::Compact { through, data });
         }
     }
 
     /// More of the state is to be encoded at once.
     pub(crate) fn compaction_deadline(&self) -> Option<Time> {
-        self.store.is_encoding().then_some(self.now)
+        self.cx.store.is_encoding().then_some(self.cx.now)
     }
 
     /// The newest snapshot has so many bytes: the next one is taken when the log has as many more, and
     /// the first one of this process sooner, by the node's place. From then on nodes stay apart.
     pub(crate) fn save_after(&mut self, length: usize) {
-        let outgrown = self.store.bounds().log_bytes.max(length);
+        let outgrown = self.cx.store.bounds().log_bytes.max(length);
         let (place, of) = self.place();
         self.compaction.snapshot_bytes = outgrown - outgrown / 2 / of * place;
     }
 
     /// A place that no other voter has, and out of how many.
     fn place(&self) -> (usize, usize) {
-        let me = self.endpoint.key;
-        let configuration = self.raft.as_ref().map(Raft::configuration);
+        let me = self.cx.endpoint.key;
+        let configuration = self.cx.raft.as_ref().map(Raft::configuration);
         match configuration.filter(|configuration| configuration.is_voter(me)) {
             Some(configuration) => {
                 let voters = configuration.all_voters();
@@ -97,8 +97,8 @@ impl Replica {
 
     /// A witness has a data node's snapshot: what it holds beyond that counts from now on.
     pub(crate) fn on_snapshot_kept(&mut self, meta: &raft::SnapshotMeta, length: usize) {
-        self.compaction.snapshot_bytes = self.store.bounds().log_bytes.max(length);
-        let Some(raft) = &self.raft else { return };
+        self.compaction.snapshot_bytes = self.cx.store.bounds().log_bytes.max(length);
+        let Some(raft) = &self.cx.raft else { return };
         let beyond = raft.entries(meta.last.index + 1).into_iter();
         let committed = beyond.filter(|entry| entry.index <= raft.commit_index());
         self.compaction.bytes_since_snapshot = committed.map(|entry| entry.size()).sum();

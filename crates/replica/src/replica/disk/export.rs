@@ -37,11 +37,11 @@ impl Replica {
     /// Gives a copy of the state, once it has come far enough: a snapshot that was begun after a client
     /// asked for it. A large one is made piece by piece, and the client asks again meanwhile.
     pub(crate) fn on_save_request(&mut self, from: &Name, request: SaveRequest) {
-        if self.raft.is_none() || self.store.applied() == Index(0) {
+        if self.cx.raft.is_none() || self.cx.store.applied() == Index(0) {
             // The client tries again, or asks another node.
             return;
         }
-        let reached = self.store.revision();
+        let reached = self.cx.store.revision();
         let answer = if reached < request.revision {
             Save::Behind(reached)
         } else {
@@ -61,14 +61,14 @@ impl Replica {
                 _ => Save::Busy,
             }
         };
-        self.endpoint.send(from, &Body::Save(answer));
+        self.cx.endpoint.send(from, &Body::Save(answer));
     }
 
     /// Begins a copy unless there is one, and keeps it once it is complete.
     fn await_copy(&mut self) {
-        let until = self.now + KEPT;
+        let until = self.cx.now + KEPT;
         let begun = Exported {
-            copy: Copy::Awaited(self.store.applied()),
+            copy: Copy::Awaited(self.cx.store.applied()),
             until,
         };
         let exported = self.compaction.exported.get_or_insert(begun);
@@ -87,13 +87,13 @@ impl Replica {
 
     fn keep_copy(&mut self) {
         if let Some(exported) = &mut self.compaction.exported {
-            exported.until = self.now + KEPT;
+            exported.until = self.cx.now + KEPT;
         }
     }
 
     /// The newest snapshot, if it holds this entry.
     fn copy_with(&mut self, index: Index) -> Option<Copy> {
-        let raft = self.raft.as_ref()?;
+        let raft = self.cx.raft.as_ref()?;
         let snapshot = raft.snapshot()?;
         let last = snapshot.meta.last;
         if last.index < index {
@@ -101,13 +101,13 @@ impl Replica {
         }
         let data = snapshot.data.clone();
         let export = Box::new(Export {
-            id: self.endpoint.nonces.draw(),
+            id: self.cx.endpoint.nonces.draw(),
             size: data.len() as u64,
             lease_source: snapshot.meta.lease_source,
             meta: SavedMeta {
-                root: self.endpoint.topics.root().to_owned(),
-                formation: self.lobby.formation().cloned().expect("consensus runs"),
-                node: self.endpoint.name.to_string(),
+                root: self.cx.endpoint.topics.root().to_owned(),
+                formation: self.cx.lobby.formation().cloned().expect("consensus runs"),
+                node: self.cx.endpoint.name.to_string(),
                 index: last.index,
                 term: last.term,
                 revision: Store::revision_of(&data)?,
@@ -126,23 +126,23 @@ impl Replica {
                 copy: Copy::Kept { export, data },
                 until,
             }) if export.id == id => {
-                *until = self.now + KEPT;
+                *until = self.cx.now + KEPT;
                 data
             }
             _ => {
                 let gone = Body::Save(Save::Gone(id));
-                return self.endpoint.send(from, &gone);
+                return self.cx.endpoint.send(from, &gone);
             }
         };
         let size = data.len();
         let start = usize::try_from(offset).unwrap_or(size).min(size);
         let data = data.slice(start..(start + CHUNK).min(size));
         let chunk = Body::Chunk(Chunk { id, offset, data });
-        self.endpoint.send(from, &chunk);
+        self.cx.endpoint.send(from, &chunk);
     }
 
     pub(crate) fn forget_export(&mut self) {
-        let now = self.now;
+        let now = self.cx.now;
         self.compaction
             .exported
             .take_if(|exported| exported.until <= now);

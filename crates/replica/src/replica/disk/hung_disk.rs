@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use raft::{PersistSeq, Time};
 
+use crate::context::Phase;
 use crate::interface::{Event, TransferReason};
-use crate::replica::{Phase, Replica};
+use crate::replica::Replica;
 use crate::trouble::Trouble;
 
 /// A disk that finishes no write for so long hangs. Slow memory cards take a second or two for a sync.
@@ -81,19 +82,19 @@ impl DiskProgress {
 impl Replica {
     /// Notices a disk that hangs or works again, and gives the lead to a voter whose disk works.
     pub(crate) fn check_disk_progress(&mut self) {
-        if self.disk.suspect_at().is_some_and(|at| self.now >= at) {
-            self.disk.noticed_at.get_or_insert(self.now);
+        if self.disk.suspect_at().is_some_and(|at| self.cx.now >= at) {
+            self.disk.noticed_at.get_or_insert(self.cx.now);
         }
-        let is_hung = self.disk.hung_at().is_some_and(|at| self.now >= at);
+        let is_hung = self.disk.hung_at().is_some_and(|at| self.cx.now >= at);
         if is_hung != std::mem::replace(&mut self.disk.is_hung, is_hung) {
-            self.event(Event::StatusChanged);
+            self.cx.event(Event::StatusChanged);
         }
-        let leads = self.leads() && self.phase == Phase::Running;
-        if !is_hung || !leads || self.now < self.disk.transfer_at {
+        let leads = self.cx.leads() && self.cx.phase == Phase::Running;
+        if !is_hung || !leads || self.cx.now < self.disk.transfer_at {
             return;
         }
         if let Some(to) = self.best_successor() {
-            self.disk.transfer_at = self.now + TRANSFER_AGAIN;
+            self.disk.transfer_at = self.cx.now + TRANSFER_AGAIN;
             self.hand_over(to, TransferReason::HungDisk);
         }
     }

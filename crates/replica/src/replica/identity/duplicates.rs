@@ -51,7 +51,7 @@ pub(crate) struct Duplicates {
     led_since: Option<Time>,
     pub(crate) leaderless_since: Option<Time>,
     reported_wiped: bool,
-    pub(crate) started_empty: bool,
+
     /// This node replaces another in the same process, which has emptied the data directory for it.
     pub(super) has_predecessor: bool,
 }
@@ -79,14 +79,14 @@ impl Replica {
         let [other_cluster, yielding] = self.split_brain.troubles(&self.situation());
         let contest = self.duplicates.contest.as_ref();
         let duplicate = contest.map(|contest| contest.name.clone());
-        let heard = |at: Time| self.now.since(at) < NAMESAKE_SILENT;
+        let heard = |at: Time| self.cx.now.since(at) < NAMESAKE_SILENT;
         let namesake = self.duplicates.namesake.is_some_and(heard);
         [
             duplicate.map(|other| Trouble::Twin { other }),
             other_cluster,
             yielding,
             namesake.then(|| Trouble::SharedName {
-                name: self.endpoint.name.clone(),
+                name: self.cx.endpoint.name.clone(),
             }),
         ]
         .into_iter()
@@ -97,10 +97,10 @@ impl Replica {
 
     /// Checks whether a sender has our name or our node id.
     pub(crate) fn on_same(&mut self, from: &Name, key: NodeKey, incarnation: Incarnation) {
-        if key == self.endpoint.key {
+        if key == self.cx.endpoint.key {
             self.on_duplicate_lives(from, incarnation);
-        } else if *from == self.endpoint.name {
-            self.duplicates.namesake = Some(self.now);
+        } else if *from == self.cx.endpoint.name {
+            self.duplicates.namesake = Some(self.cx.now);
         }
     }
 
@@ -109,28 +109,28 @@ impl Replica {
         let known = self.duplicates.contest.as_ref();
         let known = known.is_some_and(|contest| contest.duplicate == duplicate);
         // Before a cluster is formed no node votes, and the formation tells of shared keys.
-        if known || !self.endpoint.has_joined() {
+        if known || !self.cx.endpoint.has_joined() {
             return;
         }
         let contest = Contest {
             duplicate,
             name: name.clone(),
             stood: self.has_stood(),
-            notify_at: self.now,
-            until: Some(self.now + self.time_limit(DUPLICATE_SILENT, 3)),
+            notify_at: self.cx.now,
+            until: Some(self.cx.now + self.cx.time_limit(DUPLICATE_SILENT, 3)),
         };
         self.duplicates.contest = Some(contest);
-        self.event(Event::StatusChanged);
+        self.cx.event(Event::StatusChanged);
         self.notify_duplicate();
     }
 
     fn notify_duplicate(&mut self) {
         if let Some(contest) = &mut self.duplicates.contest {
-            contest.notify_at = self.now + DUPLICATE_INTERVAL;
+            contest.notify_at = self.cx.now + DUPLICATE_INTERVAL;
             let duplicate = Body::Duplicate(Duplicate {
                 stood: contest.stood,
             });
-            self.endpoint.send_in_lobby(&contest.name, &duplicate);
+            self.cx.endpoint.send_in_lobby(&contest.name, &duplicate);
         }
     }
 
@@ -149,7 +149,7 @@ impl Replica {
     }
 
     fn has_stood(&self) -> bool {
-        let long = |since: Option<Time>| since.is_some_and(|at| self.now.since(at) >= STANDING);
+        let long = |since: Option<Time>| since.is_some_and(|at| self.cx.now.since(at) >= STANDING);
         long(self.duplicates.led_since) && !long(self.duplicates.leaderless_since)
     }
 
@@ -160,7 +160,7 @@ impl Replica {
 
     /// Consensus knows another leader, or none any more.
     pub(crate) fn on_leader_known(&mut self, known: bool) {
-        let (now, duplicates) = (self.now, &mut self.duplicates);
+        let (now, duplicates) = (self.cx.now, &mut self.duplicates);
         if !known {
             duplicates.leaderless_since.get_or_insert(now);
             return;
@@ -184,9 +184,9 @@ impl Replica {
         let Some(contest) = self.duplicates.contest.as_ref().filter(waiting) else {
             return;
         };
-        if contest.until.is_some_and(|until| self.now >= until) {
+        if contest.until.is_some_and(|until| self.cx.now >= until) {
             self.duplicates.contest = None;
-        } else if self.now >= contest.notify_at {
+        } else if self.cx.now >= contest.notify_at {
             self.notify_duplicate();
         }
     }
@@ -201,17 +201,17 @@ impl Replica {
     /// Our name is that of a voter under another key: what we were before we lost our disk.
     pub(crate) fn wiped(&self) -> Option<Trouble> {
         // The remedy needs a leader.
-        if !self.is_led() {
+        if !self.cx.is_led() {
             return None;
         }
-        if self.lobby.is_auto() && self.grows() {
+        if self.cx.lobby.is_auto() && self.cx.grows() {
             return None; // It takes that voter's place by itself.
         }
-        if self.is_voter(self.endpoint.key) {
+        if self.cx.is_voter(self.cx.endpoint.key) {
             return None; // Most often, and at every step: no list is made for it.
         }
-        let (voters, name) = (self.voters(), &self.endpoint.name);
-        let votes = voters.contains_key(&self.endpoint.key);
+        let (voters, name) = (self.cx.voters(), &self.cx.endpoint.name);
+        let votes = voters.contains_key(&self.cx.endpoint.key);
         let is_there = !votes && voters.values().any(|voter| voter == name.as_str());
         is_there.then(|| Trouble::Wiped { name: name.clone() })
     }
@@ -219,13 +219,15 @@ impl Replica {
     /// Detects a lost data directory under `--auto`. The cluster repairs that by itself, so this warning is the only
     /// sign of a disk that loses its data at each boot.
     fn new_disk(&self) -> Option<Trouble> {
-        let raft = self.raft.as_ref().filter(|_| {
-            self.lobby.is_auto() && self.duplicates.started_empty && !self.storage.is_ephemeral()
+        let raft = self.cx.raft.as_ref().filter(|_| {
+            self.cx.lobby.is_auto()
+                && self.cx.consensus.started_empty
+                && !self.cx.storage.is_ephemeral()
         })?;
         if self.duplicates.has_predecessor || self.set_aside.is_some() {
             return None; // The node has emptied its directory itself.
         }
-        let (configuration, name) = (raft.configuration(), &self.endpoint.name);
+        let (configuration, name) = (raft.configuration(), &self.cx.endpoint.name);
         let is_namesake = |key| key != raft.me() && configuration.name(key) == Some(name.as_str());
         let is_known = configuration.all_members().any(is_namesake);
         is_known.then(|| Trouble::NewDisk { name: name.clone() })
@@ -236,7 +238,7 @@ impl Replica {
             && let Some(trouble) = self.wiped().or_else(|| self.new_disk())
         {
             self.duplicates.reported_wiped = true;
-            self.event(Event::Trouble(trouble));
+            self.cx.event(Event::Trouble(trouble));
         }
     }
 }

@@ -17,16 +17,16 @@ use crate::replica::Replica;
 impl Replica {
     /// Call this after [`Event::Retired`](crate::Event::Retired), with the name that the event carries.
     pub fn bequest(&self, successor: &Name) -> Bequest {
-        let known = match self.mode.is_elect() {
+        let known = match self.cx.mode.is_elect() {
             true => self.split_brain.highest_known(&self.situation()),
             false => Told::default(),
         };
         Bequest {
             has_predecessor: true,
             known,
-            promise: Some(self.backing.promise.shifted(self.now, Time(0))),
-            has_lost_majority: *successor == self.endpoint.name,
-            keys_on_disk: self.lobby.evidence.on_disk.clone(),
+            promise: Some(self.backing.promise.shifted(self.cx.now, Time(0))),
+            has_lost_majority: *successor == self.cx.endpoint.name,
+            keys_on_disk: self.cx.lobby.evidence.on_disk.clone(),
         }
     }
 
@@ -34,38 +34,38 @@ impl Replica {
     pub(crate) fn inherit(&mut self, bequest: Bequest) {
         self.split_brain
             .on_told(bequest.known.revision, bequest.known.term);
-        self.lobby.evidence.on_disk = bequest.keys_on_disk;
+        self.cx.lobby.evidence.on_disk = bequest.keys_on_disk;
         self.duplicates.has_predecessor = bequest.has_predecessor;
         if let Some(promise) = bequest.promise {
-            self.backing.promise = promise.shifted(Time(0), self.now);
+            self.backing.promise = promise.shifted(Time(0), self.cx.now);
         }
         if bequest.has_lost_majority {
-            self.lobby.set_cluster_given_up();
+            self.cx.lobby.set_cluster_given_up();
         }
     }
 
     /// This node is about to publish its birth, which a broker returns.
     pub(crate) fn await_own_status(&mut self) {
-        if self.live.has_broker() {
-            self.lobby.await_own_status(self.now);
+        if self.cx.live.has_broker() {
+            self.cx.lobby.await_own_status(self.cx.now);
         }
     }
 
     /// A frame that was refused may still tell that others are there.
     pub(crate) fn note_signs(&mut self, topic: &Topic, payload: &Bytes, refused: Option<&Refused>) {
-        if !self.lobby.is_auto() || self.endpoint.has_joined() {
+        if !self.cx.lobby.is_auto() || self.cx.endpoint.has_joined() {
             return;
         }
         let Some(Refused::Frame(error)) = refused else {
             return;
         };
         let error = match error {
-            FrameError::ForeignCluster => self.endpoint.check_key(topic, payload),
+            FrameError::ForeignCluster => self.cx.endpoint.check_key(topic, payload),
             error => Err(*error),
         };
         match error {
-            Ok(()) => self.lobby.on_formed_frame(self.now),
-            Err(FrameError::UnknownKey) => self.lobby.on_other_key(self.now),
+            Ok(()) => self.cx.lobby.on_formed_frame(self.cx.now),
+            Err(FrameError::UnknownKey) => self.cx.lobby.on_other_key(self.cx.now),
             Err(_) => {}
         }
     }
@@ -73,11 +73,11 @@ impl Replica {
     /// A broker refused a message. A node that may found tries its status again, since an access list can be mended
     /// while sessions go on.
     pub(crate) fn on_forbidden(&mut self, link: Link, topic: String) {
-        if topic != self.endpoint.topics.status(&self.endpoint.name) {
+        if topic != self.cx.endpoint.topics.status(&self.cx.endpoint.name) {
             return;
         }
-        self.lobby.on_forbidden(link, topic);
-        if self.lobby.is_auto() && self.lobby.formation().is_none() {
+        self.cx.lobby.on_forbidden(link, topic);
+        if self.cx.lobby.is_auto() && self.cx.lobby.formation().is_none() {
             self.put_status_back();
         }
     }
@@ -85,11 +85,11 @@ impl Replica {
     /// Takes a status as evidence, whichever cluster key signed it. `role` is `None` for a node that is offline.
     pub(crate) fn note_member(&mut self, node: &Name, role: Option<&str>, retained: bool) {
         match role {
-            _ if *node == self.endpoint.name || self.is_formed() => {}
+            _ if *node == self.cx.endpoint.name || self.cx.is_formed() => {}
             // A status that one broker kept may be older than another broker's.
-            Some("starting") if !retained => self.lobby.evidence.on_status(node, false),
+            Some("starting") if !retained => self.cx.lobby.evidence.on_status(node, false),
             Some("starting" | OBSERVER) => {}
-            _ => self.lobby.evidence.on_status(node, true),
+            _ => self.cx.lobby.evidence.on_status(node, true),
         }
     }
 }

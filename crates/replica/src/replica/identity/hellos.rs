@@ -11,25 +11,26 @@ impl Replica {
     /// Says how this node stands to the process with this name and key.
     pub(crate) fn send_hello(&mut self, name: &Name, key: NodeKey, question: bool) {
         let hello = self.hello(name, key, question);
-        self.endpoint.send_in_lobby(name, &Body::Hello(hello));
+        self.cx.endpoint.send_in_lobby(name, &Body::Hello(hello));
     }
 
     pub(crate) fn hello(&self, name: &Name, key: NodeKey, question: bool) -> Hello {
         let node = self.situation();
-        let has_state = self.is_formed() && !self.witness;
-        let report = self.raft.is_some().then(|| Report {
-            awaited: node.awaited_voters(name, key, self.leader().as_ref()),
-            pair: self.ask_pair(|pair, node| Some(pair.report(node, question.then_some(self.now)))),
+        let has_state = self.cx.is_formed() && !self.cx.witness;
+        let report = self.cx.raft.is_some().then(|| Report {
+            awaited: node.awaited_voters(name, key, self.cx.leader().as_ref()),
+            pair: self
+                .ask_pair(|pair, node| Some(pair.report(node, question.then_some(self.cx.now)))),
             log_end: self.log_end_as_survivor(),
             ..self.split_brain.report(&node, key)
         });
         Hello {
             standing: has_state.then(|| Standing {
-                is_led: self.is_led(),
+                is_led: self.cx.is_led(),
                 is_free_of_keys: node.is_free_of_keys(),
             }),
             report: report.map(Box::new),
-            ..self.lobby.hello(question)
+            ..self.cx.lobby.hello(question)
         }
     }
 
@@ -39,8 +40,11 @@ impl Replica {
         });
         let key = process.0;
         let has_keys = hello.standing.is_some_and(|it| !it.is_free_of_keys);
-        let is_foreign = hello.is_foreign_to(self.lobby.formation());
-        self.lobby.evidence.on_hello(from, has_keys && !is_foreign);
+        let is_foreign = hello.is_foreign_to(self.cx.lobby.formation());
+        self.cx
+            .lobby
+            .evidence
+            .on_hello(from, has_keys && !is_foreign);
         self.note_survivor(from, process, &hello);
         self.on_peer_hello(from, key, &hello);
         let pair = hello.report.as_ref().and_then(|report| report.pair);
@@ -50,12 +54,12 @@ impl Replica {
         // New clients are to find the cluster that goes on.
         let is_hidden = !is_formed && self.split_brain.senior().is_some();
         let wants_answer = hello.question
-            && (self.endpoint.has_joined() || is_client)
+            && (self.cx.endpoint.has_joined() || is_client)
             && !is_hidden
             && !self.split_brain.is_retiring();
         let has_compared = self.split_brain.has_compared(&self.situation(), &hello);
         let lacks = self.situation().lacks(&hello);
-        let step = self.lobby.on_hello(from, key, hello, self.now);
+        let step = self.cx.lobby.on_hello(from, key, hello, self.cx.now);
         self.form(step);
         if wants_answer {
             let mut answer = self.hello(from, key, false);
@@ -64,7 +68,7 @@ impl Replica {
                 report.pair = self.ask_pair(|pair, node| Some(pair.report(node, asked_at)));
                 report.lacks = lacks;
             }
-            self.endpoint.send_in_lobby(from, &Body::Hello(answer));
+            self.cx.endpoint.send_in_lobby(from, &Body::Hello(answer));
         }
     }
 }

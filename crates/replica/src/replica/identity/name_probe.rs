@@ -11,8 +11,9 @@ use protocol::name::Name;
 use protocol::wire::{Body, Occupied};
 use raft::{Durable, Index, NodeKey, Raft, Time};
 
+use crate::context::Phase;
 use crate::interface::StopReason;
-use crate::replica::{Phase, Replica};
+use crate::replica::Replica;
 
 /// How long a starting node waits for an answer of another node of its name, at least.
 const PROBE_TIME: Duration = Duration::from_millis(100);
@@ -77,10 +78,10 @@ impl NameProbe {
 
 impl Replica {
     pub(crate) fn on_probe(&mut self, from: &Name, incarnation: Incarnation) {
-        if *from != self.endpoint.name {
+        if *from != self.cx.endpoint.name {
             return;
         }
-        let ours = self.endpoint.incarnation;
+        let ours = self.cx.endpoint.incarnation;
         if incarnation == ours {
             self.on_own_probe();
             return;
@@ -89,40 +90,42 @@ impl Replica {
         let yields = self
             .name_probe
             .yields_until
-            .is_some_and(|until| self.now < until);
-        let here_first = self.phase == Phase::Running && !yields;
+            .is_some_and(|until| self.cx.now < until);
+        let here_first = self.cx.phase == Phase::Running && !yields;
         if here_first || ours < incarnation {
             let occupied = Occupied {
                 incarnation: incarnation.0,
                 idle_at: self.idle_at(),
                 outgrown_at: None,
             };
-            let me = self.endpoint.name.clone();
-            self.endpoint.send_in_lobby(&me, &Body::Occupied(occupied));
+            let me = self.cx.endpoint.name.clone();
+            self.cx
+                .endpoint
+                .send_in_lobby(&me, &Body::Occupied(occupied));
         }
     }
 
     /// Asks any other process of this name to answer, and measures the round trip to the broker.
     pub(crate) fn probe(&mut self) {
-        let me = self.endpoint.name.clone();
-        self.endpoint.send_in_lobby(&me, &Body::Probe);
+        let me = self.cx.endpoint.name.clone();
+        self.cx.endpoint.send_in_lobby(&me, &Body::Probe);
         if self.name_probe.probes.len() == MAX_PROBES {
             self.name_probe.probes.pop_front();
         }
-        let frame = self.endpoint.last_out().cloned().unwrap_or_default();
+        let frame = self.cx.endpoint.last_out().cloned().unwrap_or_default();
         self.name_probe.probes.push_back(Probe {
             frame,
-            sent_at: self.now,
+            sent_at: self.cx.now,
             heartbeat: self.split_brain.unconfirmed_heartbeat(),
         });
-        self.name_probe.probed_at = self.now;
+        self.name_probe.probed_at = self.cx.now;
         self.name_probe.probe_at =
-            self.now + MEASURE_INTERVAL.max(MEASURE_TIMEOUTS * self.options.election_timeout);
+            self.cx.now + MEASURE_INTERVAL.max(MEASURE_TIMEOUTS * self.cx.options.election_timeout);
     }
 
     /// A running node has a new session: another process may have taken its name meanwhile.
     pub(crate) fn await_namesakes(&mut self, was_cut_off: bool) {
-        self.name_probe.reprobing = Some(self.now + PROBE_GIVEN_UP.max(3 * self.link_time()));
+        self.name_probe.reprobing = Some(self.cx.now + PROBE_GIVEN_UP.max(3 * self.cx.link_time()));
         if was_cut_off {
             self.name_probe.yields_until = self.name_probe.reprobing;
         }
@@ -130,16 +133,16 @@ impl Replica {
 
     /// Ranks are to be further apart than it takes to hear of each other, as it is now.
     pub(crate) fn measure(&mut self) {
-        if self.probe_deadline().is_some_and(|at| self.now >= at) {
+        if self.probe_deadline().is_some_and(|at| self.cx.now >= at) {
             self.probe();
             // An earlier announcement may have been lost.
-            self.announce_addresses();
+            self.cx.announce_addresses();
         }
     }
 
     /// Repeats a probe that took long, unless another is under way.
     pub(crate) fn measure_distance(&mut self) {
-        let may_probe = self.phase == Phase::Running && self.name_probe.probes.is_empty();
+        let may_probe = self.cx.phase == Phase::Running && self.name_probe.probes.is_empty();
         if may_probe && self.pace.stalls.needs_round_trip() {
             self.probe();
         }
@@ -149,20 +152,20 @@ impl Replica {
     /// is under way may never come back.
     pub(crate) fn measure_anew(&mut self) {
         self.name_probe.probes.clear();
-        self.name_probe.probe_at = self.now;
+        self.name_probe.probe_at = self.cx.now;
     }
 
     /// Consensus doubts its last measurement. A node that has stopped sends nothing, so that measurement stands.
     pub(crate) fn measure_now(&mut self) {
-        match self.phase {
-            Phase::Stopped => self.consensus(raft::Input::RoundTrip(self.pace.broker)),
-            _ if self.live.is_empty() => {}
+        match self.cx.phase {
+            Phase::Stopped => self.consensus(raft::Input::RoundTrip(self.cx.broker_round_trip)),
+            _ if self.cx.live.is_empty() => {}
             _ => self.probe(),
         }
     }
 
     pub(crate) fn probe_deadline(&self) -> Option<Time> {
-        if self.phase != Phase::Running || self.live.is_empty() {
+        if self.cx.phase != Phase::Running || self.cx.live.is_empty() {
             return None;
         }
         let NameProbe {
@@ -170,12 +173,12 @@ impl Replica {
             probed_at,
             ..
         } = self.name_probe;
-        let timeout = self.options.election_timeout;
+        let timeout = self.cx.options.election_timeout;
         let is_slow = |raft: &Raft| 3 * raft.measured().longest_round_trip > timeout;
-        match self.raft.as_ref().is_some_and(is_slow) {
+        match self.cx.raft.as_ref().is_some_and(is_slow) {
             true => Some(probe_at.min(probed_at + SLOW_LINK_INTERVAL)),
             // A node without a vote only has to notice that a slow link has recovered.
-            false => self.is_voter(self.endpoint.key).then_some(probe_at),
+            false => self.cx.is_voter(self.cx.endpoint.key).then_some(probe_at),
         }
     }
 
@@ -184,7 +187,7 @@ impl Replica {
     ///
     /// A direct path counts only while no broker is there: the tiebreaker and some nodes may be as far as the broker.
     pub(crate) fn time_probe(&mut self, frame: &Bytes, over: Link) {
-        if over.is_direct() && self.live.has_broker() {
+        if over.is_direct() && self.cx.live.has_broker() {
             return;
         }
         let Some(place) = self
@@ -198,23 +201,23 @@ impl Replica {
         let Probe {
             sent_at, heartbeat, ..
         } = self.name_probe.probes[place];
-        let took = self.now.since(sent_at);
+        let took = self.cx.now.since(sent_at);
         self.split_brain.on_echo(sent_at, heartbeat);
         if let Some(lost) = self.name_probe.probes.range(..place).next_back() {
-            self.split_brain.on_probe_lost(lost.sent_at, self.now);
+            self.split_brain.on_probe_lost(lost.sent_at, self.cx.now);
         }
         self.name_probe.probes.drain(..=place);
         if took < LONGEST_ROUND_TRIP {
-            self.pace.broker = took;
+            self.cx.broker_round_trip = took;
             self.name_probe.round_trip = Some(took);
             self.announce_round_trip();
-            if !self.presence.rush.causes_load(self.now) {
+            if !self.cx.presence.rush.causes_load(self.cx.now) {
                 self.pace.stalls.on_round_trip(took);
                 self.measure_distance();
             } else {
                 self.pace.stalls.on_loaded_round_trip(took);
             }
-            if self.is_broker(over) {
+            if self.cx.is_broker(over) {
                 self.with_pair(|pair, node, _| pair.on_broker_answered(node));
             }
         }
@@ -226,27 +229,27 @@ impl Replica {
             .name_probe
             .probes
             .front()
-            .filter(|_| self.pace.broker.is_zero());
+            .filter(|_| self.cx.broker_round_trip.is_zero());
         first.map_or(Duration::ZERO, |probe| {
-            self.now.since(probe.sent_at).min(PROBE_GIVEN_UP)
+            self.cx.now.since(probe.sent_at).min(PROBE_GIVEN_UP)
         })
     }
 
     /// Our own probe came back, so any other process of this name has it as well.
     pub(super) fn on_own_probe(&mut self) {
-        if let Phase::Probing { since, until } = self.phase
+        if let Phase::Probing { since, until } = self.cx.phase
             && until == since + PROBE_GIVEN_UP
         {
             // A running node stops waiting at `until`, so any time beyond that was a pause of this process.
-            let round_trip = self.now.since(since).min(PROBE_GIVEN_UP);
-            let until = self.now + PROBE_TIME.max(3 * round_trip);
-            self.phase = Phase::Probing { since, until };
+            let round_trip = self.cx.now.since(since).min(PROBE_GIVEN_UP);
+            let until = self.cx.now + PROBE_TIME.max(3 * round_trip);
+            self.cx.phase = Phase::Probing { since, until };
         }
     }
 
     /// Tells consensus what was measured last.
     pub(crate) fn announce_round_trip(&mut self) {
-        if self.raft.is_some()
+        if self.cx.raft.is_some()
             && let Some(round_trip) = self.name_probe.round_trip.take()
         {
             self.consensus(raft::Input::RoundTrip(round_trip));
@@ -255,7 +258,7 @@ impl Replica {
 
     /// Where the log ends, if this process has never known a leader: then nothing runs that its end would interrupt.
     fn idle_at(&self) -> Option<Index> {
-        let last = match (&self.raft, self.consensus.unstarted()) {
+        let last = match (&self.cx.raft, self.cx.consensus.durable.as_ref()) {
             (Some(raft), _) => raft.last_index(),
             (None, durable) => last_index(durable?),
         };
@@ -266,13 +269,15 @@ impl Replica {
     fn outgrows_copy(&mut self, copy: Incarnation, occupied: Occupied) -> bool {
         if let Some(committed) = occupied.outgrown_at {
             if self.idle_at().is_some_and(|last| last < committed) {
-                self.stop(StopReason::Twin(self.endpoint.name.clone()));
+                self.stop(StopReason::Twin(self.cx.endpoint.name.clone()));
             }
             return true;
         }
         let committed = self
+            .cx
             .consensus
-            .unstarted()
+            .durable
+            .as_ref()
             .map(|durable| durable.hard_state.committed);
         let outgrown_at =
             committed.filter(|ours| occupied.idle_at.is_some_and(|last| last < *ours));
@@ -282,8 +287,8 @@ impl Replica {
                 idle_at: None,
                 outgrown_at,
             });
-            let me = self.endpoint.name.clone();
-            self.endpoint.send_in_lobby(&me, &answer);
+            let me = self.cx.endpoint.name.clone();
+            self.cx.endpoint.send_in_lobby(&me, &answer);
         }
         outgrown_at.is_some()
     }
@@ -294,16 +299,16 @@ impl Replica {
         (key, sender): (NodeKey, Incarnation),
         occupied: Occupied,
     ) {
-        let meant =
-            *from == self.endpoint.name && occupied.incarnation == self.endpoint.incarnation.0;
-        if meant && key == self.endpoint.key && self.outgrows_copy(sender, occupied) {
+        let meant = *from == self.cx.endpoint.name
+            && occupied.incarnation == self.cx.endpoint.incarnation.0;
+        if meant && key == self.cx.endpoint.key && self.outgrows_copy(sender, occupied) {
             return;
         }
-        let starting = matches!(self.phase, Phase::Probing { .. });
+        let starting = matches!(self.cx.phase, Phase::Probing { .. });
         let reconnected = self
             .name_probe
             .reprobing
-            .is_some_and(|until| self.now < until);
+            .is_some_and(|until| self.cx.now < until);
         if meant && (starting || reconnected) {
             self.stop(StopReason::NameTaken(from.clone()));
         }
@@ -391,7 +396,7 @@ mod tests {
             let answers = hear(&mut here, &asks, now);
             let objections = hear(&mut comes, &answers, now);
             hear(&mut here, &objections, now);
-            let have_stopped = [here, comes].map(|node| node.phase == Phase::Stopped);
+            let have_stopped = [here, comes].map(|node| node.cx.phase == Phase::Stopped);
             assert_eq!(have_stopped, [!stays, stays], "{first} {second} {has_led}");
         }
     }
@@ -402,9 +407,9 @@ mod tests {
         let probes = connect(&mut paused, 0, Time(0));
         let resumed = Time(0) + Duration::from_secs(60);
         hear(&mut paused, &probes, resumed);
-        assert!(matches!(paused.phase, Phase::Probing { .. }));
+        assert!(matches!(paused.cx.phase, Phase::Probing { .. }));
         paused.step([Input::Tick], idle_at(resumed + 3 * PROBE_GIVEN_UP));
-        assert!(paused.phase == Phase::Running);
+        assert!(paused.cx.phase == Phase::Running);
     }
 
     /// A node that reconnects to one of several brokers keeps its name: a process that starts under it stops.
@@ -419,8 +424,8 @@ mod tests {
             let asks = connect(&mut comes, 0, now);
             let answers = hear(&mut here, &asks, now);
             hear(&mut comes, &answers, now);
-            assert!(comes.phase == Phase::Stopped, "the name is taken");
-            assert!(here.phase == Phase::Running);
+            assert!(comes.cx.phase == Phase::Stopped, "the name is taken");
+            assert!(here.cx.phase == Phase::Running);
         }
     }
 }

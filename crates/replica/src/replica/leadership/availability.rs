@@ -15,9 +15,9 @@ use std::time::Duration;
 use protocol::name::{Metric, Name};
 use raft::Time;
 
+use crate::context::WITNESS;
 use crate::presence::{ActiveNode, Interest, OBSERVER, Offers};
 use crate::replica::Replica;
-use crate::replica::status::WITNESS;
 use crate::trouble::Trouble;
 use crate::work::{Availability, WorkSummary};
 
@@ -101,17 +101,17 @@ impl Replica {
         (self.preference.interest, self.preference.is_outdated) = (interest, true);
         if interest == Interest::Stopping {
             // The successor has to know before it gets the lead.
-            self.board.next_at = self.now;
+            self.board.next_at = self.cx.now;
         }
-        self.outdated.rank = true;
+        self.cx.outdated.rank = true;
     }
 
     pub(crate) fn set_preference(&mut self, metric: Metric, availability: Availability) {
         if availability != self.preference.availability {
-            (self.preference.since, self.preference.is_outdated) = (self.now, true);
+            (self.preference.since, self.preference.is_outdated) = (self.cx.now, true);
         }
         (self.preference.metric, self.preference.availability) = (metric, availability);
-        self.metric = match availability {
+        self.cx.metric = match availability {
             Availability::Unresponsive | Availability::Failed | Availability::Stalled => {
                 Metric::FAILED
             }
@@ -121,18 +121,18 @@ impl Replica {
                 Metric::STEPPED_DOWN
             }
         };
-        self.outdated.rank = true;
+        self.cx.outdated.rank = true;
     }
 
     /// The metric by which another node is ranked.
     pub(crate) fn rank_of(&self, node: &ActiveNode) -> Metric {
         self.preference
-            .rank(node.metric, self.presence.interest(&node.name))
+            .rank(node.metric, self.cx.presence.interest(&node.name))
     }
 
     /// The metric by which this node is ranked.
     pub(crate) fn own_rank(&self) -> Metric {
-        self.preference.rank(self.metric, self.interest())
+        self.preference.rank(self.cx.metric, self.interest())
     }
 
     /// Whether this node hands over to a better one without any wait.
@@ -142,7 +142,8 @@ impl Replica {
 
     /// Whether a node that could lead has arrived, changed or departed in this step.
     pub(super) fn has_news_of_nodes(&self) -> bool {
-        self.presence
+        self.cx
+            .presence
             .pending_events()
             .iter()
             .any(|event| event.node().role != OBSERVER)
@@ -157,7 +158,7 @@ impl Replica {
         }
         let preference = &self.preference;
         let is_due =
-            |since| preference.lacks_work || !self.leads() || self.now >= since + START_GRACE;
+            |since| preference.lacks_work || !self.cx.leads() || self.cx.now >= since + START_GRACE;
         // A voter from before interests would take the reserved metric for an ordinary one.
         let lacks_work = preference.prefers_workers
             && preference
@@ -165,7 +166,7 @@ impl Replica {
                 .as_ref()
                 .is_some_and(|it| is_due(it.1));
         if lacks_work != preference.lacks_work {
-            (self.preference.lacks_work, self.preference.since) = (lacks_work, self.now);
+            (self.preference.lacks_work, self.preference.since) = (lacks_work, self.cx.now);
             self.set_preference(self.preference.metric, self.availability());
         }
     }
@@ -174,13 +175,13 @@ impl Replica {
     fn is_last_match_gone(&self) -> bool {
         let better = self.preference.outdone_by.iter().map(|(name, _)| name);
         let mut matches = better.chain(&self.preference.worker);
-        matches.any(|name| self.presence.get(name).is_none())
+        matches.any(|name| self.cx.presence.get(name).is_none())
     }
 
     fn find_better_offers(&mut self, have_own_changed: bool) {
         let (last, since) = self.preference.outdone_by.take().unzip();
         let better = self.find_node(last.as_ref(), have_own_changed, |node| {
-            let offers = self.presence.offers(&node.name);
+            let offers = self.cx.presence.offers(&node.name);
             // The nodes of `mqraft` ask whether they lead, but that alone is no work.
             let is_more = |it: &Offers| match self.pace.has_leader_work
                 || self.interest() == Interest::Working
@@ -190,37 +191,42 @@ impl Replica {
             };
             node.metric < Metric::FAILED && offers.is_some_and(is_more)
         });
-        self.preference.outdone_by = better.map(|name| (name, since.unwrap_or(self.now)));
+        self.preference.outdone_by = better.map(|name| (name, since.unwrap_or(self.cx.now)));
     }
 
     fn find_worker(&mut self) {
         self.preference.worker = self.find_node(self.preference.worker.as_ref(), false, |node| {
-            can_work(node.metric, self.presence.interest(&node.name))
+            can_work(node.metric, self.cx.presence.interest(&node.name))
         });
-        let has_worker = can_work(self.metric, self.interest()) || self.preference.worker.is_some();
+        let has_worker =
+            can_work(self.cx.metric, self.interest()) || self.preference.worker.is_some();
         let prefers_workers = has_worker && !self.has_older_voter();
         if std::mem::replace(&mut self.preference.prefers_workers, prefers_workers)
             != prefers_workers
         {
-            self.preference.since = self.now;
-            self.outdated.rank = true;
+            self.preference.since = self.cx.now;
+            self.cx.outdated.rank = true;
         }
     }
 
     /// Whether a voter does not know of interests. It would keep handing the lead to an idle node.
     fn has_older_voter(&self) -> bool {
         let voters = self
+            .cx
             .raft
             .iter()
             .flat_map(|raft| raft.configuration().voters.values());
         self.interest() == Interest::Unknown
             || voters
-                .filter_map(|name| self.presence.get(name.as_str()))
+                .filter_map(|name| self.cx.presence.get(name.as_str()))
                 .any(|node| {
-                    self.presence.interest(&node.name) == Interest::Unknown
+                    self.cx.presence.interest(&node.name) == Interest::Unknown
                         && node.role != WITNESS
-                        && self.is_voter(node.key)
-                        && self.presence.has_spoken(node.key, Some(node.name.as_str()))
+                        && self.cx.is_voter(node.key)
+                        && self
+                            .cx
+                            .presence
+                            .has_spoken(node.key, Some(node.name.as_str()))
                 })
     }
 
@@ -231,8 +237,9 @@ impl Replica {
         searches_all: bool,
         matches: impl Fn(&ActiveNode) -> bool,
     ) -> Option<Name> {
-        let all = (searches_all || last.is_some()).then(|| self.presence.active());
+        let all = (searches_all || last.is_some()).then(|| self.cx.presence.active());
         let changed = self
+            .cx
             .presence
             .pending_events()
             .iter()
@@ -240,7 +247,7 @@ impl Replica {
         let likely = last
             .into_iter()
             .chain(changed)
-            .filter_map(|name| self.presence.get(name.as_str()));
+            .filter_map(|name| self.cx.presence.get(name.as_str()));
         likely
             .chain(all.into_iter().flatten())
             .find(|node| matches(node))
@@ -249,14 +256,15 @@ impl Replica {
 
     /// Whether another node has announced that it is shutting down.
     pub(crate) fn is_shutting_down(&self, name: &str) -> bool {
-        self.presence
+        self.cx
+            .presence
             .get(name)
-            .is_some_and(|node| self.presence.interest(&node.name) == Interest::Stopping)
+            .is_some_and(|node| self.cx.presence.interest(&node.name) == Interest::Stopping)
     }
 
     /// The trouble of a leader that keeps another node from working.
     pub(crate) fn cancelled_work(&self) -> Option<Trouble> {
-        if self.interest() != Interest::Cancelled || !self.leads() || self.gives_way() {
+        if self.interest() != Interest::Cancelled || !self.cx.leads() || self.gives_way() {
             return None;
         }
         Some(Trouble::WorkCancelled {

@@ -29,7 +29,7 @@ impl Replica {
         };
         let settings = agreed.settings;
         let differ = asked.iter().any(|(other, ..)| *other != lease);
-        let reason = LeaseReason::Failover(differ.then(|| self.called(voter).to_string()));
+        let reason = LeaseReason::Failover(differ.then(|| self.cx.display_name(voter).to_string()));
         let (lease, reason) = self
             .stall_lease()
             .filter(|_| source == LeaseSource::Failover)
@@ -65,13 +65,13 @@ impl Replica {
         {
             return None;
         }
-        let settings = self.raft.as_ref()?.settings().settings;
+        let settings = self.cx.raft.as_ref()?.settings().settings;
         let round_trip = self.pace.stalls.distance.unwrap_or_default();
         match self.pace.failover {
             // A successor commits nothing before a lease for reads has ended.
             Some(failover) => (!settings.lease_reads).then(|| failover.long_lease(round_trip)),
             // A test cluster starts with a lease below the default.
-            None if self.options.election_timeout < own => Some(own),
+            None if self.cx.options.election_timeout < own => Some(own),
             None => Some(Settings::LONG_LEASE),
         }
     }
@@ -79,7 +79,7 @@ impl Replica {
     /// Sends heartbeats more often while stalls are expected, which leaves more of the election timeout for a stall.
     /// Rare heartbeats leave enough, and an interval that the user has set stays.
     pub(super) fn fit_heartbeats(&mut self) {
-        let configured = self.options.heartbeat_interval;
+        let configured = self.cx.options.heartbeat_interval;
         let is_derived = self.pace.failover.map(Failover::heartbeat_interval) == Some(configured);
         let is_hurried =
             is_derived && configured < Options::RARE_HEARTBEATS && self.expects_stalls().is_some();
@@ -87,7 +87,7 @@ impl Replica {
             true => configured.min(Options::default().heartbeat_interval),
             false => configured,
         };
-        if let Some(raft) = &mut self.raft {
+        if let Some(raft) = &mut self.cx.raft {
             raft.set_heartbeat_interval(interval);
         }
     }
@@ -98,16 +98,16 @@ impl Replica {
         if std::mem::replace(&mut self.pace.shorter_failover, found) != found
             && let Some(key) = found
         {
-            let node = self.called(key).to_string();
-            self.event(Event::ShorterFailover { node });
+            let node = self.cx.display_name(key).to_string();
+            self.cx.event(Event::ShorterFailover { node });
         }
     }
 
     fn find_shorter_failover(&self) -> Option<NodeKey> {
         let own = self.pace.failover.filter(|own| {
-            self.mode.is_elect() && own.long_lease(Duration::ZERO) > Settings::LONG_LEASE
+            self.cx.mode.is_elect() && own.long_lease(Duration::ZERO) > Settings::LONG_LEASE
         })?;
-        let members = self.raft.as_ref()?.configuration().all_members();
+        let members = self.cx.raft.as_ref()?.configuration().all_members();
         let asked = members.filter_map(|key| self.lease_asked_by(key));
         let (lease, key) = asked.map(|(lease, _, key)| (lease, key)).min()?;
         (lease < own.lease()).then_some(key)
@@ -116,6 +116,7 @@ impl Replica {
     /// The leases that the voters ask for, and that of a member which would not wait out a longer one.
     fn leases_asked_for(&self) -> Vec<(Duration, LeaseSource, NodeKey)> {
         let voters = self
+            .cx
             .raft
             .iter()
             .flat_map(|it| it.configuration().all_voters());
@@ -126,10 +127,10 @@ impl Replica {
     /// `None` if the node has not been heard since this process started.
     fn lease_asked_by(&self, key: NodeKey) -> Option<(Duration, LeaseSource, NodeKey)> {
         let usual = Settings::default();
-        let asked = if key == self.endpoint.key {
+        let asked = if key == self.cx.endpoint.key {
             self.pace.failover.map(Failover::lease)
         } else {
-            let lease_ms = self.endpoint.peers.lease_ms(key)?;
+            let lease_ms = self.cx.endpoint.peers.lease_ms(key)?;
             let asked = lease_ms.map(|lease_ms| Settings { lease_ms, ..usual });
             let asked = asked.filter(|asked| asked.are_valid() && asked.has_failover_lease());
             asked.map(Settings::lease)

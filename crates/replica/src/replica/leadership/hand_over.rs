@@ -16,12 +16,12 @@ use std::time::Duration;
 use protocol::name::{Metric, Name};
 use raft::{Configuration, Index, NodeKey, Time};
 
+use crate::context::{Phase, WITNESS};
 use crate::interface::{HandOver, TransferReason};
 use crate::presence::OBSERVER;
+use crate::replica::Replica;
 use crate::replica::leadership::advantage::Advantages;
 use crate::replica::leadership::clear_change::MetricHistory;
-use crate::replica::status::WITNESS;
-use crate::replica::{Phase, Replica};
 
 /// For how long a change of the leader makes the next one slower.
 const MEMORY: Duration = Duration::from_secs(3_600);
@@ -180,11 +180,11 @@ impl Replica {
             false => (self.hand_over.plan, TransferReason::Metric),
             true => (Some(HandOver::EAGER), TransferReason::SteppedDown),
         };
-        let Some(plan) = plan.filter(|_| self.phase == Phase::Running) else {
+        let Some(plan) = plan.filter(|_| self.cx.phase == Phase::Running) else {
             return;
         };
         self.compare_metrics(plan);
-        if !self.leads() {
+        if !self.cx.leads() {
             self.hand_over.deadline = self.join_by_metric();
             return;
         }
@@ -194,11 +194,11 @@ impl Replica {
         }
         let successor = self.successor_by_metric(plan);
         // A step that is due and has no effect is tried again with the next event.
-        self.hand_over.deadline = successor.map(|(_, at)| at).filter(|at| *at > self.now);
-        match successor.filter(|(_, at)| *at <= self.now) {
+        self.hand_over.deadline = successor.map(|(_, at)| at).filter(|at| *at > self.cx.now);
+        match successor.filter(|(_, at)| *at <= self.cx.now) {
             // Only an exclusive leader can release its lease, so handing over any earlier would restart the wait.
-            Some((key, _)) if self.is_voter(key) && self.awaits_lease() => {}
-            Some((key, _)) if self.is_voter(key) => self.hand_over(key, reason),
+            Some((key, _)) if self.cx.is_voter(key) && self.awaits_lease() => {}
+            Some((key, _)) if self.cx.is_voter(key) => self.hand_over(key, reason),
             Some((key, _)) => self.give_vote(key),
             None => self.move_vote_by_metric(plan),
         }
@@ -206,27 +206,27 @@ impl Replica {
 
     /// Whether this leader is still waiting out the lease of an earlier one, while work waits for it.
     fn awaits_lease(&self) -> bool {
-        let lease = self.raft.as_ref().and_then(raft::Raft::lease);
-        let is_early = lease.is_some_and(|it| self.now < it.from) && self.depends_on_lease();
+        let lease = self.cx.raft.as_ref().and_then(raft::Raft::lease);
+        let is_early = lease.is_some_and(|it| self.cx.now < it.from) && self.depends_on_lease();
         is_early || self.split_brain.awaits_contact()
     }
 
     /// A voter that froze, or lost its link, has to answer for a whole hold time before it gets the lead.
     fn restart_silent_voters(&mut self) {
-        let Some(raft) = &self.raft else { return };
+        let Some(raft) = &self.cx.raft else { return };
         // A new leader has heard no voter yet.
-        if self.now >= self.hand_over.since + raft.campaign_timeout() {
+        if self.cx.now >= self.hand_over.since + raft.campaign_timeout() {
             let is_silent = |key| {
                 raft.configuration().is_voter(key)
                     && raft.follower(key).is_some_and(|f| !f.is_heard)
             };
-            self.hand_over.advantages.restart(is_silent, self.now);
+            self.hand_over.advantages.restart(is_silent, self.cx.now);
         }
     }
 
     /// Updates the advantages if a metric, the members or the nodes online have changed.
     fn compare_metrics(&mut self, plan: HandOver) {
-        let Some(raft) = &self.raft else { return };
+        let Some(raft) = &self.cx.raft else { return };
         let basis = (
             raft.configuration_index(),
             self.own_rank(),
@@ -246,9 +246,9 @@ impl Replica {
         self.hand_over.outsiders = outsiders
             .filter_map(|(metric, name, _)| Some((metric, Name::new(name).ok()?)))
             .collect();
-        let (own, worst) = (self.endpoint.key, self.worst_voter(configuration));
+        let (own, worst) = (self.cx.endpoint.key, self.worst_voter(configuration));
         if let Some(history) = &mut self.hand_over.history {
-            history.record(&nodes, self.now);
+            history.record(&nodes, self.cx.now);
         }
         let over_us = margins(&nodes, Some(self.own_rank()), plan);
         nodes.retain(|(_, key)| !configuration.is_voter(*key));
@@ -257,8 +257,8 @@ impl Replica {
             &mut self.hand_over.advantages,
             &mut self.metric_votes.advantages,
         );
-        ours.update(&over_us, self.now);
-        votes.update(&over_voter, self.now);
+        ours.update(&over_us, self.cx.now);
+        votes.update(&over_voter, self.cx.now);
         if let Some(history) = &self.hand_over.history {
             ours.mark_clear(|key| history.clear_since(key, own));
             votes.mark_clear(|key| history.clear_since(key, worst?.1));
@@ -268,7 +268,7 @@ impl Replica {
     /// Whether this step's presence events can change the possible leaders. Most statuses of a large site cannot.
     fn has_news_of_leaders(&self, configuration: &Configuration) -> bool {
         let best = &self.hand_over.outsiders;
-        let events = self.presence.pending_events().iter();
+        let events = self.cx.presence.pending_events().iter();
         events
             .map(|event| event.node())
             .filter(|node| node.role != OBSERVER)
@@ -287,13 +287,13 @@ impl Replica {
         configuration: &'a Configuration,
     ) -> Vec<(Metric, &'a str, NodeKey)> {
         let members = configuration.all_members().filter(|key| {
-            !configuration.is_witness(*key) && (self.grows() || configuration.is_voter(*key))
+            !configuration.is_witness(*key) && (self.cx.grows() || configuration.is_voter(*key))
         });
         let mut nodes: Vec<(Metric, &str, NodeKey)> = members
             .filter_map(|key| Some((self.metric_of(key)?, configuration.name(key)?, key)))
             .filter(|(_, name, _)| !self.is_shutting_down(name))
             .collect();
-        if self.grows() {
+        if self.cx.grows() {
             let needs_any = nodes
                 .iter()
                 .all(|(metric, ..)| *metric >= Metric::STEPPED_DOWN);
@@ -311,15 +311,15 @@ impl Replica {
     ) -> Vec<(Metric, &str, NodeKey)> {
         let own = (
             self.own_rank(),
-            self.endpoint.name.as_str(),
-            self.endpoint.key,
+            self.cx.endpoint.name.as_str(),
+            self.cx.endpoint.key,
         );
-        let others = self.presence.active();
+        let others = self.cx.presence.active();
         let mut nodes: Vec<_> = others
             .filter(|node| node.role != OBSERVER && node.role != WITNESS)
             .filter(|node| needs_any || node.metric.is_set())
             .map(|node| (self.rank_of(node), node.name.as_str(), node.key))
-            .chain((!self.witness).then_some(own))
+            .chain((!self.cx.witness).then_some(own))
             .filter(|(rank, _, key)| (needs_any || rank.is_set()) && !configuration.is_member(*key))
             .collect();
         if nodes.len() > MAX_OUTSIDERS {
@@ -334,9 +334,13 @@ impl Replica {
         let Some(giver) = self.hand_over.giver else {
             return;
         };
-        let voters = self.raft.as_ref().map(|raft| &raft.configuration().voters);
+        let voters = self
+            .cx
+            .raft
+            .as_ref()
+            .map(|raft| &raft.configuration().voters);
         let name = voters.and_then(|voters| voters.get(&giver));
-        let node = name.and_then(|name| self.presence.get(name.as_str()));
+        let node = name.and_then(|name| self.cx.presence.get(name.as_str()));
         if node.is_none_or(|node| node.key != giver || self.rank_of(node) >= Metric::STEPPED_DOWN) {
             self.hand_over.giver = None;
         }
@@ -349,18 +353,18 @@ impl Replica {
         if !self.own_rank().is_set() && may_be_older {
             return None;
         }
-        let raft = self.raft.as_ref()?;
+        let raft = self.cx.raft.as_ref()?;
         let better = self.hand_over.advantages.iter();
         let (best, _) = better.clone().next()?;
-        let could_lead = |(key, _): &(NodeKey, Time)| match self.is_voter(*key) {
+        let could_lead = |(key, _): &(NodeKey, Time)| match self.cx.is_voter(*key) {
             true => raft.follower(*key).is_some_and(|f| f.is_caught_up),
             false => self.may_get_vote(*key),
         };
-        let earliest = self.hand_over.earliest(plan, self.now).max(self.now);
-        let wait = self.time_limit(BEST_AWAITED, BEST_AWAITED_COMMITS)
-            + BEST_AWAITED_BROADCASTS * self.presence.broadcast_time();
+        let earliest = self.hand_over.earliest(plan, self.cx.now).max(self.cx.now);
+        let wait = self.cx.time_limit(BEST_AWAITED, BEST_AWAITED_COMMITS)
+            + BEST_AWAITED_BROADCASTS * self.cx.presence.broadcast_time();
         let state = &self.hand_over;
-        let is_after_outage = state.is_by_outage && self.now < state.outage_until;
+        let is_after_outage = state.is_by_outage && self.cx.now < state.outage_until;
         let displaced = state.displaced.filter(|_| is_after_outage);
         let due_at = |(key, lasted_at): (NodeKey, Time)| match self.gives_way() {
             false if displaced == Some(key) => (key, state.since),
@@ -377,7 +381,7 @@ impl Replica {
 
     /// A transfer came to nothing: the next waits as if the lead had changed.
     pub(super) fn hand_over_failed(&mut self) {
-        let now = self.now;
+        let now = self.cx.now;
         self.hand_over.note(now);
         self.hand_over.since = now;
         self.hand_over.failures += 1;

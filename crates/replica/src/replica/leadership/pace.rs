@@ -10,9 +10,10 @@ use std::time::Duration;
 use raft::{AgreedSettings, ChangeId, LeaseSource, Measured, NodeKey, Raft, Settings, Time};
 
 use super::stalls::Stalls;
+use crate::context::Phase;
 use crate::failover::Failover;
 use crate::interface::{Event, LeaseReason, Limit, TooShort};
-use crate::replica::{Phase, Replica};
+use crate::replica::Replica;
 
 /// How often the measurements are compared with the settings, at most.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
@@ -27,8 +28,6 @@ const OUTAGE_FACTOR: u32 = 3;
 
 #[derive(Default)]
 pub(crate) struct Pace {
-    /// The last round trip to the broker.
-    pub(crate) broker: Duration,
     pub(crate) stalls: Stalls,
     /// A node that would not wait out a long lease, as of this node's last check as leader.
     pub(crate) older_release: Option<NodeKey>,
@@ -62,46 +61,20 @@ impl Pace {
 }
 
 impl Replica {
-    /// How long a message to another node, a write to a disk and the answer take, as lately measured.
-    pub fn commit_time(&self) -> Duration {
-        let raft = self.raft.as_ref();
-        raft.map_or(self.link_time(), Raft::commit_time)
-    }
-
-    /// How long a message to another node and the answer take.
-    pub(crate) fn link_time(&self) -> Duration {
-        let raft = self.raft.as_ref();
-        raft.map_or(self.first_link_time(), Raft::link_time)
-    }
-
-    /// The same before consensus has started.
-    pub(crate) fn first_link_time(&self) -> Duration {
-        2 * self.pace.broker
-    }
-
-    /// The time limit of an election or a transfer.
-    pub fn campaign_timeout(&self) -> Duration {
-        let raft = self.raft.as_ref();
-        raft.map_or(self.options.election_timeout, Raft::campaign_timeout)
-    }
-
-    /// The limit for something that takes up to so many commits: `least`, or more on a slow link or disk.
-    pub(crate) fn time_limit(&self, least: Duration, commits: u32) -> Duration {
-        least.max(commits * self.commit_time())
-    }
-
     pub(crate) fn follow_pace(&mut self) {
-        if self.now < self.pace.check_at || self.phase != Phase::Running {
+        if self.cx.now < self.pace.check_at || self.cx.phase != Phase::Running {
             return;
         }
-        self.pace.check_at = self.now + CHECK_INTERVAL;
-        let Some(raft) = &mut self.raft else { return };
-        raft.set_broadcast_time(self.presence.broadcast_time());
+        self.pace.check_at = self.cx.now + CHECK_INTERVAL;
+        let Some(raft) = &mut self.cx.raft else {
+            return;
+        };
+        raft.set_broadcast_time(self.cx.presence.broadcast_time());
         let (measured, agreed) = (raft.measured(), raft.settings());
         let settings = agreed.settings;
-        self.presence.set_link_time(raft.link_time());
-        if !self.options.follows_link {
-            let (set, sync) = (self.options.election_timeout, measured.sync);
+        self.cx.presence.set_link_time(raft.link_time());
+        if !self.cx.options.follows_link {
+            let (set, sync) = (self.cx.options.election_timeout, measured.sync);
             self.warn_if_short(Limit::ElectionTimeout, set, sync, measured);
         }
         if let Some(failover) = self.pace.failover {
@@ -112,25 +85,25 @@ impl Replica {
                 measured,
             );
         }
-        if self.leads() && self.depends_on_lease() {
+        if self.cx.leads() && self.depends_on_lease() {
             self.pace.older_release = self.find_older_release();
         }
-        self.greet_voters();
+        self.cx.greet_voters();
         self.watch_for_shorter_failover();
         self.fit_heartbeats();
-        if self.leads() && self.has_unrecorded_founding_lease(agreed) {
+        if self.cx.leads() && self.has_unrecorded_founding_lease(agreed) {
             self.propose_settings(settings, LeaseSource::Operator);
         }
         let follows = self.may_change_lease(agreed);
-        if self.leads() && follows && self.follow_failover(agreed, measured) {
+        if self.cx.leads() && follows && self.follow_failover(agreed, measured) {
             (self.pace.lease_short_since, self.pace.lease_long_since) = (None, None);
             return;
         }
-        if self.leads() && follows {
+        if self.cx.leads() && follows {
             return self.fit_lease(settings, measured);
         }
         (self.pace.lease_short_since, self.pace.lease_long_since) = (None, None);
-        if self.leads() {
+        if self.cx.leads() {
             self.warn_if_short(Limit::Lease, settings.lease(), Duration::ZERO, measured);
         }
     }
@@ -144,12 +117,12 @@ impl Replica {
     /// The lease on a fast link without stalls.
     pub(super) fn short_lease(&self) -> Duration {
         let failover = self.pace.failover;
-        failover.map_or(self.options.election_timeout, Failover::lease)
+        failover.map_or(self.cx.options.election_timeout, Failover::lease)
     }
 
     /// Whether a stall would make the lease longer than it is.
     pub(super) fn may_lengthen_lease(&self) -> bool {
-        let agreed = self.raft.as_ref().map(Raft::settings);
+        let agreed = self.cx.raft.as_ref().map(Raft::settings);
         agreed.is_some_and(|agreed| {
             self.may_change_lease(agreed)
                 && self.find_older_release().is_none()
@@ -166,15 +139,16 @@ impl Replica {
     /// Whether the lease is still the short one with which a test cluster starts. By its length alone, it would count as an
     /// operator's.
     fn is_starting_lease(&self, agreed: AgreedSettings) -> bool {
-        self.options.follows_link
+        self.cx.options.follows_link
             && self.pace.failover.is_none()
             && agreed.recorded_source.is_none()
-            && agreed.settings.lease() == self.options.election_timeout
+            && agreed.settings.lease() == self.cx.options.election_timeout
             && agreed.settings.lease() < Settings::default().lease()
     }
 
     fn is_set_timeout(&self, settings: Settings) -> bool {
-        !self.options.follows_link && settings.with_lease(self.options.election_timeout) == settings
+        !self.cx.options.follows_link
+            && settings.with_lease(self.cx.options.election_timeout) == settings
     }
 
     /// Whether this node has founded the cluster with an operator's lease that other nodes would take for a leader's.
@@ -182,8 +156,8 @@ impl Replica {
     fn has_unrecorded_founding_lease(&self, agreed: AgreedSettings) -> bool {
         let is_mistaken =
             agreed.recorded_source.is_none() && agreed.lease_source() != LeaseSource::Operator;
-        let has_founded = self.lobby.formation().is_some_and(|formation| {
-            formation.voters.contains_key(&self.endpoint.key)
+        let has_founded = self.cx.lobby.formation().is_some_and(|formation| {
+            formation.voters.contains_key(&self.cx.endpoint.key)
                 && self.is_set_timeout(formation.settings)
         });
         is_mistaken && has_founded && self.pace.fixes_lease && self.is_set_timeout(agreed.settings)
@@ -205,21 +179,21 @@ impl Replica {
             fitted = fitted.with_lease(fitted.lease().max(lease));
         } else if settings.lease() == Settings::LONG_LEASE && !is_short {
             if let Some(older) = self.pace.older_release {
-                let reason = LeaseReason::OlderRelease(self.called(older).to_string());
+                let reason = LeaseReason::OlderRelease(self.cx.display_name(older).to_string());
                 let fitted = settings.fitted_to(longest_without_outages(measured));
                 return self.propose_lease(fitted, LeaseSource::Automatic, reason);
             }
             reason = LeaseReason::Steady;
         }
         let is_long = settings.lease() > fitted.lease() * 3 / 2;
-        let now = self.now;
+        let now = self.cx.now;
         let lasts = |since: &mut Option<Time>, is_so: bool, least: Duration| {
             *since = is_so.then(|| since.unwrap_or(now));
             since.is_some_and(|since| now.since(since) >= least)
         };
         let lengthens = lasts(&mut self.pace.lease_short_since, is_short, LENGTHEN_AFTER);
         // The delays of a site's start do not come back.
-        let is_starting = self.presence.rush.causes_load(now);
+        let is_starting = self.cx.presence.rush.causes_load(now);
         let wait = if is_starting {
             LENGTHEN_AFTER
         } else {
@@ -239,13 +213,15 @@ impl Replica {
     ) {
         if self.propose_settings(settings, source) {
             let lease = settings.lease();
-            self.event(Event::LeaseChanged { lease, reason });
+            self.cx.event(Event::LeaseChanged { lease, reason });
         }
     }
 
     /// Whether consensus took the proposal. One that it refuses is made again at the next check.
     fn propose_settings(&mut self, settings: Settings, source: LeaseSource) -> bool {
-        if self.leaving.is_some() || self.split_brain.is_retiring() || self.older_build().is_some()
+        if self.leaving.is_some()
+            || self.split_brain.is_retiring()
+            || self.cx.older_build().is_some()
         {
             return false;
         }
@@ -255,7 +231,7 @@ impl Replica {
             members: Vec::new(),
             settings: Some(agreed),
         });
-        let raft = self.raft.as_ref();
+        let raft = self.cx.raft.as_ref();
         raft.is_some_and(|raft| raft.settings() == agreed)
     }
 
@@ -268,8 +244,8 @@ impl Replica {
             return;
         }
         // After an outage, the answers that it has held back come together, and look like a slow link for a moment.
-        let since = *self.pace.short_since.entry(limit).or_insert(self.now);
-        if self.now.since(since) < LENGTHEN_AFTER {
+        let since = *self.pace.short_since.entry(limit).or_insert(self.cx.now);
+        if self.cx.now.since(since) < LENGTHEN_AFTER {
             return;
         }
         let needed = rounded_up(3 * (longest_without_outages(measured) + sync));
@@ -281,7 +257,7 @@ impl Replica {
             ),
             None => (set, needed),
         };
-        self.event(Event::TooShort(TooShort {
+        self.cx.event(Event::TooShort(TooShort {
             limit,
             set,
             needed,

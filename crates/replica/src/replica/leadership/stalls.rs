@@ -97,7 +97,7 @@ impl Replica {
         }
         let stalls = &self.pace.stalls;
         let recent = stalls.last_stall;
-        let recent = recent.filter(|(at, _)| self.now.since(*at) < STALL_MEMORY);
+        let recent = recent.filter(|(at, _)| self.cx.now.since(*at) < STALL_MEMORY);
         let distant = stalls.distance.map(LeaseReason::DistantBroker);
         distant.or(recent.map(|(_, length)| LeaseReason::Stall(length)))
     }
@@ -105,23 +105,23 @@ impl Replica {
     /// Services and locks have their own times to live, so a longer lease would only delay their failover.
     pub(super) fn depends_on_lease(&self) -> bool {
         let is_interested = matches!(self.interest(), Interest::Watching | Interest::Working);
-        self.mode.is_elect() || (self.pace.has_leader_work && is_interested)
+        self.cx.mode.is_elect() || (self.pace.has_leader_work && is_interested)
     }
 
     /// Looks for a silence that the leader has survived.
     pub(crate) fn watch_for_stalls(&mut self) {
-        let Some(raft) = &self.raft else { return };
-        let (now, me, leads) = (self.now, raft.me(), raft.leads());
+        let Some(raft) = &self.cx.raft else { return };
+        let (now, me, leads) = (self.cx.now, raft.me(), raft.leads());
         let (lease, contact) = (raft.settings().settings.lease(), self.leader_contact(raft));
         let is_back = |former: &LeaderContact| {
             let (key, incarnation) = former.process;
             raft.follower(key).is_some_and(|it| it.is_heard)
-                && self.endpoint.peers.incarnation(key) == incarnation
+                && self.cx.endpoint.peers.incarnation(key) == incarnation
         };
         let returned = self.pace.stalls.predecessor.filter(is_back);
         // A cluster starts with the default lease, which may be longer than its failover time asks for.
         let is_long = lease > self.short_lease() && raft.settings().recorded_source.is_some();
-        let is_loaded = self.presence.rush.causes_load(now);
+        let is_loaded = self.cx.presence.rush.causes_load(now);
 
         let stalls = &mut self.pace.stalls;
         // A follower is not told why the lease has grown, and is to keep it if it becomes the leader.
@@ -149,33 +149,33 @@ impl Replica {
 
     fn leader_contact(&self, raft: &Raft) -> Option<LeaderContact> {
         let leader = raft.leader().filter(|_| self.can_work())?;
-        let at = match self.mode.is_elect() && raft.leads() {
+        let at = match self.cx.mode.is_elect() && raft.leads() {
             true => self.split_brain.passed_heartbeat(),
             false => raft.contact_at(),
         };
-        let process = (leader, self.endpoint.peers.incarnation(leader));
+        let process = (leader, self.cx.endpoint.peers.incarnation(leader));
         Some(LeaderContact { process, at: at? })
     }
 
     fn on_silence(&mut self, length: Duration, kind: Silence) {
-        let is_explained = self.presence.rush.causes_load(self.now);
+        let is_explained = self.cx.presence.rush.causes_load(self.cx.now);
         if is_explained || length <= self.short_lease() || length > LONGEST_STALL {
             return;
         }
-        self.pace.stalls.last_stall = Some((self.now, Some(length)));
+        self.pace.stalls.last_stall = Some((self.cx.now, Some(length)));
         let lease = self.pace.stalls.lease;
         let has_interrupted = match kind {
             Silence::Own => length > lease,
-            Silence::Replaced => length > self.campaign_timeout().min(lease),
+            Silence::Replaced => length > self.cx.campaign_timeout().min(lease),
             Silence::Heard => false,
         };
         let warns = has_interrupted && self.depends_on_lease() && !self.may_lengthen_lease();
         if warns && !std::mem::replace(&mut self.pace.stalls.has_warned, true) {
             let timeout = length + length / 4;
-            let agreed = self.raft.as_ref().map(Raft::settings);
+            let agreed = self.cx.raft.as_ref().map(Raft::settings);
             let is_free = agreed.is_some_and(|agreed| self.may_change_lease(agreed));
             let failover = is_free.then(|| Failover::with_election_timeout(timeout).time());
-            self.event(Event::LeaseLapsed {
+            self.cx.event(Event::LeaseLapsed {
                 stall: length,
                 failover,
             });
@@ -185,11 +185,12 @@ impl Replica {
     /// A node that would not wait out a long lease before it leads a new cluster.
     pub(super) fn find_older_release(&self) -> Option<NodeKey> {
         let members = self
+            .cx
             .raft
             .iter()
             .flat_map(|it| it.configuration().all_members());
-        let mut nodes = members.chain(self.presence.active().map(|node| node.key));
-        nodes.find(|key| self.endpoint.peers.knows_long_lease(*key) == Some(false))
+        let mut nodes = members.chain(self.cx.presence.active().map(|node| node.key));
+        nodes.find(|key| self.cx.endpoint.peers.knows_long_lease(*key) == Some(false))
     }
 }
 

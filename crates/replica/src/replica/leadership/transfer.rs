@@ -6,16 +6,16 @@ use std::time::Duration;
 use protocol::wire::{Answer, Transfer};
 use raft::{NodeKey, Raft, Refusal, Time, TransferRefusal};
 
+use crate::context::Requester;
 use crate::interface::{Event, TransferReason};
 use crate::replica::Replica;
-use crate::replica::serve::asked::Asked;
 use crate::work::Availability;
 
 /// The transfer that is under way.
 #[derive(Default)]
 pub(crate) struct Transfers {
     /// The successor, and the requests that wait for the end of the transfer.
-    under_way: Option<(NodeKey, Vec<Asked>)>,
+    under_way: Option<(NodeKey, Vec<Requester>)>,
     /// The start of the transfer was reported.
     is_reported: bool,
     /// How long a transfer waits for the code that acts on the lead.
@@ -42,46 +42,47 @@ impl Transfers {
 }
 
 impl Replica {
-    pub(crate) fn on_transfer(&mut self, asked: Asked, transfer: &Transfer) {
-        let me = self.endpoint.name.to_string();
+    pub(crate) fn on_transfer(&mut self, requester: Requester, transfer: &Transfer) {
+        let me = self.cx.endpoint.name.to_string();
         if transfer.from.as_ref().is_some_and(|from| *from != me) {
-            return self.reply(&asked, Answer::Transferred(me));
+            return self.cx.reply(&requester, Answer::Transferred(me));
         }
-        if let Some(why) = self.older_build() {
-            return self.reply(&asked, Answer::NotYet(why));
+        if let Some(why) = self.cx.older_build() {
+            return self.cx.reply(&requester, Answer::NotYet(why));
         }
         let to = match transfer.to.as_deref() {
             None => match self.best_successor() {
                 Some(key) => key,
                 None => {
                     let why = "no other voter is there that could lead".to_owned();
-                    return self.reply(&asked, Answer::NotYet(why));
+                    return self.cx.reply(&requester, Answer::NotYet(why));
                 }
             },
             Some(who) => match self.voter_or_member(who) {
                 Ok(Some(key)) => key,
                 Ok(None) => {
                     let why = format!("there is no member {who}");
-                    return self.reply(&asked, Answer::Refused(why));
+                    return self.cx.reply(&requester, Answer::Refused(why));
                 }
-                Err(why) => return self.reply(&asked, Answer::Refused(why)),
+                Err(why) => return self.cx.reply(&requester, Answer::Refused(why)),
             },
         };
-        if to == self.endpoint.key {
-            return self.reply(&asked, Answer::Transferred(me));
+        if to == self.cx.endpoint.key {
+            return self.cx.reply(&requester, Answer::Transferred(me));
         }
         match &mut self.transfers.under_way {
             Some((under_way, waiting)) if *under_way == to => {
-                waiting
-                    .retain(|other| (other.client, other.number) != (asked.client, asked.number));
-                waiting.push(asked);
+                waiting.retain(|other| {
+                    (other.client, other.number) != (requester.client, requester.number)
+                });
+                waiting.push(requester);
             }
             Some(_) => {
                 let why = "the lead is just being handed to another node".to_owned();
-                self.reply(&asked, Answer::NotYet(why));
+                self.cx.reply(&requester, Answer::NotYet(why));
             }
             None => {
-                self.transfers.under_way = Some((to, vec![asked]));
+                self.transfers.under_way = Some((to, vec![requester]));
                 self.begin_transfer(to, TransferReason::Requested);
             }
         }
@@ -89,7 +90,7 @@ impl Replica {
 
     /// Hands the lead to `to`, unless that is not possible: then nothing happens.
     pub(crate) fn hand_over(&mut self, to: NodeKey, reason: TransferReason) {
-        if self.transfers.under_way.is_none() && self.older_build().is_none() {
+        if self.transfers.under_way.is_none() && self.cx.older_build().is_none() {
             self.transfers.under_way = Some((to, Vec::new()));
             self.begin_transfer(to, reason);
         }
@@ -111,9 +112,9 @@ impl Replica {
         self.consensus(raft::Input::Transfer { to, patience });
         self.transfers.is_reported = self.transfers.under_way.is_some();
         if self.transfers.is_reported {
-            let to = self.called(to);
-            self.event(Event::Transfer { to, reason });
-            self.event(Event::Relinquish);
+            let to = self.cx.display_name(to);
+            self.cx.event(Event::Transfer { to, reason });
+            self.cx.event(Event::Relinquish);
         }
     }
 
@@ -121,8 +122,8 @@ impl Replica {
     pub(super) fn report_failed_transfer(&mut self, to: NodeKey) {
         let both_stop = self.leaving.is_some() && self.was_told_to_stop(to);
         if std::mem::take(&mut self.transfers.is_reported) && !both_stop {
-            let to = self.called(to);
-            self.event(Event::TransferFailed { to });
+            let to = self.cx.display_name(to);
+            self.cx.event(Event::TransferFailed { to });
         }
     }
 
@@ -133,15 +134,15 @@ impl Replica {
 
     /// The best successor that is not among `others`.
     pub(crate) fn best_successor_but(&self, others: &BTreeSet<NodeKey>) -> Option<NodeKey> {
-        let raft = self.raft.as_ref()?;
+        let raft = self.cx.raft.as_ref()?;
         let configuration = raft.configuration();
         let could_lead = |key: NodeKey| {
-            key != self.endpoint.key
+            key != self.cx.endpoint.key
                 && !others.contains(&key)
                 && !configuration.is_witness(key)
                 && raft.follower(key).is_some_and(|f| f.is_caught_up)
         };
-        let nodes = self.presence.active();
+        let nodes = self.cx.presence.active();
         let rank = |key: NodeKey| {
             let node = nodes.clone().find(|node| node.key == key);
             node.map_or((true, None), |node| {
@@ -166,13 +167,13 @@ impl Replica {
         if self.transfers.is_reported || waiting.is_empty() {
             self.hand_over_failed();
         }
-        if self.leads() {
+        if self.cx.leads() {
             self.report_failed_transfer(to);
         }
-        let name = self.called(to);
+        let name = self.cx.display_name(to);
         let not_yet = |why: String| Answer::NotYet(why);
         let answer = match refusal {
-            TransferRefusal::NotLeader { leader } => self.refusal(Refusal::NotLeader { leader }),
+            TransferRefusal::NotLeader { leader } => self.cx.refusal(Refusal::NotLeader { leader }),
             TransferRefusal::Leader => Answer::Transferred(name),
             TransferRefusal::NotAVoter => {
                 Answer::Refused(format!("{name} is no voter that could lead"))
@@ -181,34 +182,35 @@ impl Replica {
             TransferRefusal::InProgress => not_yet("a change is under way".to_owned()),
             TransferRefusal::TimedOut => not_yet(format!("{name} did not take over in time")),
         };
-        for asked in waiting {
-            self.reply(&asked, answer.clone());
+        for requester in waiting {
+            self.cx.reply(&requester, answer.clone());
         }
     }
 
     /// The leader has changed: once there is one, the requests that wait for a transfer learn how it ended.
     pub(crate) fn on_leader_changed(&mut self) {
-        let leader = self.raft.as_ref().and_then(Raft::leader);
-        self.hand_over.observe(leader, self.endpoint.key, self.now);
+        let leader = self.cx.raft.as_ref().and_then(Raft::leader);
+        self.hand_over
+            .observe(leader, self.cx.endpoint.key, self.cx.now);
         if leader.is_none() {
             return;
         }
         let Some((to, waiting)) = self.transfers.under_way.take() else {
             return;
         };
-        let name = self.called(to);
+        let name = self.cx.display_name(to);
         let answer = match leader {
             Some(leader) if leader == to => Answer::Transferred(name),
             // This node leads again: the other asked for votes in vain.
-            Some(leader) if leader == self.endpoint.key => {
+            Some(leader) if leader == self.cx.endpoint.key => {
                 self.hand_over_failed();
                 self.report_failed_transfer(to);
                 Answer::NotYet(format!("{name} did not win the election"))
             }
-            Some(_) | None => Answer::NotLeader(leader.map(|key| self.called(key))),
+            Some(_) | None => Answer::NotLeader(leader.map(|key| self.cx.display_name(key))),
         };
-        for asked in waiting {
-            self.reply(&asked, answer.clone());
+        for requester in waiting {
+            self.cx.reply(&requester, answer.clone());
         }
     }
 }

@@ -12,8 +12,9 @@ use std::time::Duration;
 
 use raft::{ChangeId, MemberChange, NodeKey, Raft, Role, Time};
 
+use crate::context::Phase;
 use crate::interface::{Autopilot, Event};
-use crate::replica::{Phase, Replica};
+use crate::replica::Replica;
 
 /// How often a leader looks.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -64,18 +65,18 @@ impl Replica {
         if !self.has_autopilot() {
             return;
         }
-        if self.role() != Some(Role::Leader) || self.phase != Phase::Running {
+        if self.cx.role() != Some(Role::Leader) || self.cx.phase != Phase::Running {
             // A node that leads again begins to look anew: what it saw before says nothing of then.
             self.autopilot.seen.clear();
             return;
         }
-        if self.now < self.next_look() {
+        if self.cx.now < self.next_look() {
             return;
         }
-        self.autopilot.looked_at = Some(self.now);
+        self.autopilot.looked_at = Some(self.cx.now);
         self.look_around();
         let next = match plan {
-            _ if self.grows() => self.next_votes(),
+            _ if self.cx.grows() => self.next_votes(),
             Some(plan) => self.next_pair_vote().or_else(|| self.next_move(plan)),
             None => self.next_pair_vote(),
         };
@@ -83,7 +84,7 @@ impl Replica {
             return;
         };
         self.count_pairing(&members);
-        self.event(Event::Autopilot(why));
+        self.cx.event(Event::Autopilot(why));
         self.consensus(raft::Input::Reconfigure {
             id: ChangeId(0),
             members,
@@ -104,21 +105,21 @@ impl Replica {
             configuration.learners.keys().any(is_heard)
                 && (configuration.voters.len() < 3 || lacks_voter())
         };
-        let is_urgent = self.mode.is_elect() && self.raft.as_ref().is_some_and(awaits_votes);
+        let is_urgent = self.cx.mode.is_elect() && self.cx.raft.as_ref().is_some_and(awaits_votes);
         let interval = if is_urgent { QUICK_INTERVAL } else { INTERVAL };
         self.autopilot.looked_at.map_or(Time(0), |at| at + interval)
     }
 
     fn look_around(&mut self) {
-        let Some(raft) = &self.raft else { return };
+        let Some(raft) = &self.cx.raft else { return };
         let configuration = raft.configuration();
         let heard = |key: NodeKey| raft.follower(key).is_some_and(|f| f.is_heard);
         let members = configuration.all_members().map(|key| (key, heard(key)));
-        let present: Vec<NodeKey> = self.presence.active().map(|node| node.key).collect();
+        let present: Vec<NodeKey> = self.cx.presence.active().map(|node| node.key).collect();
         let observers = present.iter().filter(|key| !configuration.is_member(**key));
         let mut well: BTreeMap<NodeKey, bool> = observers.map(|key| (*key, true)).collect();
         well.extend(members);
-        let now = self.now;
+        let now = self.cx.now;
         self.autopilot.seen.retain(|key, _| well.contains_key(key));
         for (key, well) in well {
             self.autopilot.look(key, well, now);
@@ -127,13 +128,13 @@ impl Replica {
 
     /// The change to make now, and why.
     fn next_move(&self, plan: Autopilot) -> Option<(Vec<MemberChange>, String)> {
-        let raft = self.raft.as_ref()?;
+        let raft = self.cx.raft.as_ref()?;
         let configuration = raft.configuration();
         let settled = raft.commit_index() >= raft.configuration_index();
         if configuration.is_joint() || !settled || !self.transfers.is_idle() {
             return None;
         }
-        let state = |key, well| self.autopilot.has_been(key, well, plan.dwell, self.now);
+        let state = |key, well| self.autopilot.has_been(key, well, plan.dwell, self.cx.now);
         let heard = |key: &NodeKey| raft.follower(*key).is_some_and(|f| f.is_heard);
         let answering = configuration.voters.keys().filter(|key| heard(key)).count();
         let voters = &configuration.voters;
@@ -153,12 +154,12 @@ impl Replica {
             .find(|key| state(*key, true) && raft.follower(*key).is_some_and(|f| f.is_caught_up))
         {
             let mut members = vec![MemberChange::Promote(key)];
-            let mut why = format!("promoting {} to voter", self.called(key));
+            let mut why = format!("promoting {} to voter", self.cx.display_name(key));
             if let Some(silent) = silent.filter(|_| !missing) {
                 members.push(MemberChange::Remove(silent));
                 why += &format!(
                     " in place of {}, silent for {} s",
-                    self.called(silent),
+                    self.cx.display_name(silent),
                     plan.dwell.as_secs()
                 );
             }
@@ -167,7 +168,7 @@ impl Replica {
         if learners.any(|key| heard(&key)) {
             return None; // It is being brought up to date, or has not been there for long.
         }
-        let spares = self.presence.active().filter(|node| {
+        let spares = self.cx.presence.active().filter(|node| {
             node.role == "learner" && !configuration.is_member(node.key) && state(node.key, true)
         });
         let spare = spares.min_by(|a, b| (a.metric, &a.name).cmp(&(b.metric, &b.name)))?;
@@ -179,11 +180,11 @@ impl Replica {
     }
 
     fn has_autopilot(&self) -> bool {
-        self.autopilot.plan.is_some() || self.grows() || self.pair.is_some()
+        self.autopilot.plan.is_some() || self.cx.grows() || self.pair.is_some()
     }
 
     pub(crate) fn autopilot_deadline(&self) -> Option<Time> {
-        let on = self.has_autopilot() && self.phase == Phase::Running;
-        (on && self.leads()).then(|| self.next_look())
+        let on = self.has_autopilot() && self.cx.phase == Phase::Running;
+        (on && self.cx.leads()).then(|| self.next_look())
     }
 }

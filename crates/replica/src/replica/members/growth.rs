@@ -29,16 +29,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use protocol::name::Metric;
-use protocol::wire::{Ancestry, Change, MemberOperation, Operation, Problem};
+use protocol::wire::{Change, MemberOperation, Operation, Problem};
 use raft::{ChangeId, Configuration, Follower, MemberChange, Members, NodeKey, Raft, Time};
 
 use crate::client::requests::Token;
+use crate::context::{Origin, Phase, Requester, WITNESS};
 use crate::interface::{Autopilot, Effect, TransferReason};
 use crate::pair::Pair;
 use crate::presence::{ActiveNode, OBSERVER, PresenceEvent};
-use crate::replica::serve::asked::{Asked, Origin};
-use crate::replica::status::WITNESS;
-use crate::replica::{Phase, Replica};
+use crate::replica::Replica;
 
 /// To how many voters a cluster grows by itself.
 const TARGET: usize = 5;
@@ -138,44 +137,32 @@ impl Votes {
 }
 
 impl Replica {
-    /// Whether this cluster gives votes to new nodes by itself: a node founded it alone, or it was restored or
-    /// recovered, and so was told no voters either, and this node runs with `--auto`.
-    pub fn grows(&self) -> bool {
-        self.lobby
-            .formation()
-            .is_some_and(|formation| match formation.ancestry() {
-                Ancestry::Planned => false,
-                Ancestry::Auto => true,
-                Ancestry::Restored(_) => self.lobby.is_auto(),
-            })
-    }
-
     // A learner.
 
     /// Whether this node is to be a member and is none. In a cluster that was told its voters it stays an
     /// observer, unless it comes in the place of a pair's second node.
     pub(super) fn is_to_join(&self) -> bool {
-        let me = self.endpoint.key;
-        let raft = self.raft.as_ref();
+        let me = self.cx.endpoint.key;
+        let raft = self.cx.raft.as_ref();
         let is_outside = raft.is_some_and(|raft| !raft.configuration().is_member(me));
-        let is_wanted = || (self.lobby.is_auto() && self.grows()) || self.replaces_peer();
+        let is_wanted = || (self.cx.lobby.is_auto() && self.cx.grows()) || self.replaces_peer();
         // By an outdated list of members, all nodes of a crowd would find room.
-        let waits = self.presence.rush.has_begun() && raft.is_some_and(Raft::is_behind);
-        is_outside && !waits && is_wanted() && self.phase == Phase::Running
+        let waits = self.cx.presence.rush.has_begun() && raft.is_some_and(Raft::is_behind);
+        is_outside && !waits && is_wanted() && self.cx.phase == Phase::Running
     }
 
     /// Asks the leader to be a learner while the cluster has use for one.
     pub(crate) fn ask_to_join(&mut self) {
-        if !self.is_to_join() || !self.is_led() || self.growth.departure.is_some() {
+        if !self.is_to_join() || !self.cx.is_led() || self.growth.departure.is_some() {
             self.growth.ask_at = None;
             return;
         }
-        let ask_at = *self.growth.ask_at.get_or_insert(self.now);
-        if self.now < ask_at {
+        let ask_at = *self.growth.ask_at.get_or_insert(self.cx.now);
+        if self.cx.now < ask_at {
             return;
         }
         let joining = self.joining_time();
-        self.growth.ask_at = Some(self.now + joining);
+        self.growth.ask_at = Some(self.cx.now + joining);
         let room = self.room();
         // Where many start together, as many ask as there is room for; if these do not join, twice as many.
         let asks =
@@ -184,24 +171,24 @@ impl Replica {
             0 => 0,
             _ => self.growth.waited.saturating_add(1),
         };
-        if asks || self.is_missed() || self.replaces_peer() {
+        if asks || self.cx.has_voter_with_own_name() || self.replaces_peer() {
             self.request_membership(joining);
         }
     }
 
     pub(super) fn joining_time(&self) -> Duration {
-        self.time_limit(JOINING, JOINING_COMMITS)
+        self.cx.time_limit(JOINING, JOINING_COMMITS)
     }
 
     pub(super) fn request_membership(&mut self, timeout: Duration) {
-        let who = self.exactly(self.endpoint.key);
-        let witness = self.witness;
+        let who = self.exactly(self.cx.endpoint.key);
+        let witness = self.cx.witness;
         self.request_change(vec![MemberOperation::Add { who, witness }], timeout);
     }
 
     /// How many more members could vote than are there.
     fn room(&self) -> usize {
-        let Some(raft) = &self.raft else { return 0 };
+        let Some(raft) = &self.cx.raft else { return 0 };
         let there: BTreeSet<NodeKey> = self.active_nodes().iter().map(|node| node.key).collect();
         let members = raft.configuration().all_members();
         let there = members.filter(|key| there.contains(key)).count();
@@ -210,8 +197,8 @@ impl Replica {
 
     /// How many others are there that may want to join too, and come before this node by metric and name.
     fn before_us(&self) -> usize {
-        let Some(raft) = &self.raft else { return 0 };
-        let me = (self.own_rank(), &self.endpoint.name);
+        let Some(raft) = &self.cx.raft else { return 0 };
+        let me = (self.own_rank(), &self.cx.endpoint.name);
         let nodes = self.active_nodes();
         let before = nodes
             .iter()
@@ -219,15 +206,6 @@ impl Replica {
         let may_join =
             |node: &&ActiveNode| node.role != OBSERVER && !raft.configuration().is_member(node.key);
         before.filter(may_join).count()
-    }
-
-    /// Whether a voter has our name: we come in its place.
-    pub(crate) fn is_missed(&self) -> bool {
-        let configuration = self.raft.as_ref().map(Raft::configuration);
-        configuration.is_some_and(|configuration| {
-            let mut voters = configuration.all_voters();
-            voters.any(|key| configuration.name(key) == Some(self.endpoint.name.as_str()))
-        })
     }
 
     pub(crate) fn growth_deadline(&self) -> Option<Time> {
@@ -245,7 +223,7 @@ impl Replica {
         let is_settled = |raft: &Raft| {
             raft.commit_index() >= raft.configuration_index() && !raft.configuration().is_joint()
         };
-        self.raft.as_ref().is_some_and(is_settled)
+        self.cx.raft.as_ref().is_some_and(is_settled)
             && self.transfers.is_idle()
             && self.leaving.is_none()
     }
@@ -253,35 +231,35 @@ impl Replica {
     /// Whether a learner could take a vote, and has been there for long enough.
     pub(crate) fn is_spare(&self, key: NodeKey) -> bool {
         let could_vote = |raft| self.could_take_vote(raft, key);
-        let steady = match self.mode.is_elect() {
+        let steady = match self.cx.mode.is_elect() {
             true => STEADY_IF_REFOUNDING,
             false => STEADY,
         };
-        self.autopilot.has_been(key, true, steady, self.now)
-            && self.raft.as_ref().is_some_and(could_vote)
+        self.autopilot.has_been(key, true, steady, self.cx.now)
+            && self.cx.raft.as_ref().is_some_and(could_vote)
             && !(self.is_stopping(key) && self.shrinks_with_nodes())
     }
 
     /// Whether a learner should take this voter's vote without waiting for the dwell time.
     pub(super) fn is_replaceable(&self, key: NodeKey, name: &str) -> bool {
-        let is_silent_for = |time| self.autopilot.has_been(key, false, time, self.now);
-        let is_offline = !self.reaches(key, name);
-        let is_quick = self.mode.is_elect() && self.autopilot.plan().is_none();
-        self.growth.scales_down && is_offline && self.presence.was_stopped(name, key)
+        let is_silent_for = |time| self.autopilot.has_been(key, false, time, self.cx.now);
+        let is_offline = !self.cx.reaches(key, name);
+        let is_quick = self.cx.mode.is_elect() && self.autopilot.plan().is_none();
+        self.growth.scales_down && is_offline && self.cx.presence.was_stopped(name, key)
             || is_quick
                 && (is_silent_for(ELECT_DWELL) || is_offline && is_silent_for(Duration::ZERO))
     }
 
     /// The next change of the voters, and why.
     pub(super) fn next_votes(&self) -> Option<(Vec<MemberChange>, String)> {
-        let raft = self.raft.as_ref()?;
+        let raft = self.cx.raft.as_ref()?;
         let configuration = raft.configuration();
         if !self.may_change_voters() || self.split_brain.owes_token_floor(&self.situation()) {
             return None;
         }
         let target = self.most_voters();
         let dwell = self.autopilot.plan().unwrap_or(Autopilot::of(target)).dwell;
-        let is = |key: NodeKey, well, time| self.autopilot.has_been(key, well, time, self.now);
+        let is = |key: NodeKey, well, time| self.autopilot.has_been(key, well, time, self.cx.now);
         let follower = |key: NodeKey| raft.follower(key);
         let learners = configuration.learners.keys().copied();
         let spares: Vec<NodeKey> = learners.filter(|key| self.is_spare(*key)).collect();
@@ -315,7 +293,7 @@ impl Replica {
         let voters = configuration.voters.keys().copied();
         let (leave, mut stay): (Vec<NodeKey>, Vec<NodeKey>) = voters.partition(is_lost);
         stay.sort_by_cached_key(|key| {
-            let is_other = *key != self.endpoint.key;
+            let is_other = *key != self.cx.endpoint.key;
             let is_silent = is_other && !follower(*key).is_some_and(|f| f.is_heard);
             let is_witness = configuration.is_witness(*key);
             (is_other, is_silent, is_witness, self.preference(*key))
@@ -340,14 +318,14 @@ impl Replica {
             .filter(|key| !configuration.voters.contains_key(key))
         {
             changes.push(MemberChange::Promote(*key));
-            why.push(format!("{} gets a vote", self.called(*key)));
+            why.push(format!("{} gets a vote", self.cx.display_name(*key)));
         }
         for key in configuration
             .voters
             .keys()
             .filter(|key| !next.contains(key))
         {
-            let name = self.called(*key);
+            let name = self.cx.display_name(*key);
             if is_replaced(*key) {
                 changes.push(MemberChange::Remove(*key));
                 why.push(format!(
@@ -367,7 +345,7 @@ impl Replica {
         if changes.is_empty() {
             // Where names are new at each start, members that never come back would fill the list.
             let learners = configuration.learners.keys().copied();
-            let dwell = match self.mode.is_elect()
+            let dwell = match self.cx.mode.is_elect()
                 && configuration.learners.len() >= Configuration::MAX_LEARNERS
             {
                 true => ELECT_DWELL,
@@ -378,7 +356,7 @@ impl Replica {
             changes.push(MemberChange::Remove(key));
             why.push(format!(
                 "{} is forgotten, it was not heard for long",
-                self.called(key)
+                self.cx.display_name(key)
             ));
         }
         Some((changes, why.join("; ")))
@@ -409,14 +387,14 @@ impl Replica {
 
     /// Orders members by metric and name, and those whose metric is not known behind the others.
     pub(super) fn preference(&self, key: NodeKey) -> (bool, Option<Metric>, String) {
-        let mut nodes = self.presence.active();
-        let metric = match key == self.endpoint.key {
+        let mut nodes = self.cx.presence.active();
+        let metric = match key == self.cx.endpoint.key {
             true => Some(self.own_rank()),
             false => nodes
                 .find(|node| node.key == key)
                 .map(|node| self.rank_of(node)),
         };
-        (metric.is_none(), metric, self.called(key))
+        (metric.is_none(), metric, self.cx.display_name(key))
     }
 
     /// Whether a learner is there and holds the log. One that has just stopped still counts as heard for a
@@ -424,26 +402,27 @@ impl Replica {
     pub(super) fn could_take_vote(&self, raft: &Raft, key: NodeKey) -> bool {
         let name = raft.configuration().name(key).unwrap_or_default();
         let follower = raft.follower(key);
-        self.reaches(key, name) && follower.is_some_and(|f: Follower| f.is_heard && f.is_caught_up)
+        self.cx.reaches(key, name)
+            && follower.is_some_and(|f: Follower| f.is_heard && f.is_caught_up)
     }
 
     // A node that stops.
 
     /// Passes the vote on before the node stops. Whether there is still something to wait for.
     pub(crate) fn passes_vote_on(&mut self) -> bool {
-        let is_voter = self.is_voter(self.endpoint.key);
-        let is_heard = !self.live.is_empty() && self.is_led();
-        if !(self.grows() || self.is_in_pair())
+        let is_voter = self.cx.is_voter(self.cx.endpoint.key);
+        let is_heard = !self.cx.live.is_empty() && self.cx.is_led();
+        if !(self.cx.grows() || self.is_in_pair())
             || !is_voter
             || !is_heard
-            || self.older_build().is_some()
+            || self.cx.older_build().is_some()
         {
             return false;
         }
         let answered = self.own_request_has_ended();
         let begun = Departure {
-            since: self.now,
-            leads: self.leads(),
+            since: self.cx.now,
+            leads: self.cx.leads(),
             is_asked: false,
         };
         // Finding a successor and passing the vote on have their time each: programs that act on the lead may have
@@ -454,11 +433,11 @@ impl Replica {
         }
         let departure = self.growth.departure.as_ref();
         let is_asked = departure.is_some_and(|departure| departure.is_asked);
-        let is_late = self.departure_deadline().is_none_or(|at| self.now >= at);
+        let is_late = self.departure_deadline().is_none_or(|at| self.cx.now >= at);
         if is_late || (is_asked && answered) {
             return false;
         }
-        if self.leads() {
+        if self.cx.leads() {
             return self.promotes_successor();
         }
         if is_asked {
@@ -466,9 +445,9 @@ impl Replica {
         }
         let changes = self.farewell_changes();
         if changes.is_empty() {
-            let until =
-                departure.map_or(self.now, |it| it.since) + self.time_limit(SCALE_DOWN_WAIT, 2);
-            let waits = self.growth.scales_down && self.grows() && self.now < until;
+            let until = departure.map_or(self.cx.now, |it| it.since)
+                + self.cx.time_limit(SCALE_DOWN_WAIT, 2);
+            let waits = self.growth.scales_down && self.cx.grows() && self.cx.now < until;
             if waits {
                 self.leaves_by(until);
             }
@@ -476,12 +455,12 @@ impl Replica {
         }
         // A leader had to find its successor before.
         self.growth.departure = Some(Departure {
-            since: self.now,
+            since: self.cx.now,
             leads: false,
             is_asked: true,
         });
         let leaving = self.leaving_time();
-        self.leaves_by(self.now + leaving);
+        self.leaves_by(self.cx.now + leaving);
         self.request_change(changes, leaving);
         self.send_requests();
         true
@@ -492,36 +471,36 @@ impl Replica {
         let departure = self.growth.departure.as_ref()?;
         // A transfer that times out can cost a leader its term. It then needs an election and a second transfer.
         let retry = match departure.leads && self.has_online_partner() {
-            true => 2 * self.campaign_timeout(),
+            true => 2 * self.cx.campaign_timeout(),
             false => Duration::ZERO,
         };
         Some(departure.since + self.leaving_time() + retry)
     }
 
     fn leaving_time(&self) -> Duration {
-        self.time_limit(LEAVING, LEAVING_COMMITS)
+        self.cx.time_limit(LEAVING, LEAVING_COMMITS)
     }
 
     /// The voter that gave this node the lead and is about to stop. In a cluster that grows there are two voters
     /// only while one of them passes its vote on, unless they have a tiebreaker.
     pub(super) fn predecessor_that_stops(&self) -> Option<NodeKey> {
-        let raft = self.raft.as_ref()?;
+        let raft = self.cx.raft.as_ref()?;
         let voters = &raft.configuration().voters;
         let giver = self.hand_over.giver()?;
-        let are_two = self.grows() && self.leads() && voters.len() == 2;
-        let stops = are_two && voters.contains_key(&giver) && !self.shares_tiebreaker(giver);
+        let are_two = self.cx.grows() && self.cx.leads() && voters.len() == 2;
+        let stops = are_two && voters.contains_key(&giver) && !self.cx.shares_tiebreaker(giver);
         stops.then_some(giver)
     }
 
     /// Takes note of a node that is to lose its vote by its own request: it stops.
-    pub(super) fn note_farewell(&mut self, asked: &Asked, leave: &BTreeSet<NodeKey>) {
-        let Origin::Remote(from) = &asked.origin else {
+    pub(super) fn note_farewell(&mut self, requester: &Requester, leave: &BTreeSet<NodeKey>) {
+        let Origin::Remote(from) = &requester.origin else {
             return;
         };
         let mut leave = leave.iter();
-        let own = leave.find(|key| self.name_of(**key).as_ref() == Some(from));
+        let own = leave.find(|key| self.cx.name_of(**key).as_ref() == Some(from));
         if let Some(key) = own {
-            let (now, recent) = (self.now, 2 * self.leaving_time());
+            let (now, recent) = (self.cx.now, 2 * self.leaving_time());
             self.growth
                 .farewells
                 .retain(|_, at| now.since(*at) < recent);
@@ -532,7 +511,7 @@ impl Replica {
     /// Whether a node is about to stop, as far as this one knows.
     pub(crate) fn is_stopping(&self, key: NodeKey) -> bool {
         let farewell = self.growth.farewells.get(&key);
-        farewell.is_some_and(|at| self.now.since(*at) < 2 * self.leaving_time())
+        farewell.is_some_and(|at| self.cx.now.since(*at) < 2 * self.leaving_time())
     }
 
     /// The voter that takes over from a leader that is about to stop.
@@ -559,14 +538,16 @@ impl Replica {
             self.hand_over(to, TransferReason::ShutDown);
             return true;
         }
-        let Some(raft) = &self.raft else { return false };
+        let Some(raft) = &self.cx.raft else {
+            return false;
+        };
         let configuration = raft.configuration();
         if configuration.is_joint() || raft.commit_index() < raft.configuration_index() {
             return true;
         }
         let could_lead = |key: &NodeKey| {
             let stays = !configuration.is_witness(*key) && !self.is_stopping(*key);
-            let may_vote = self.grows() || self.shares_tiebreaker(*key);
+            let may_vote = self.cx.grows() || self.cx.shares_tiebreaker(*key);
             stays && may_vote && self.could_take_vote(raft, *key)
         };
         let learners = configuration.learners.keys().copied();
@@ -592,18 +573,20 @@ impl Replica {
     /// A node that stops waits for such a voter even if it does not answer at the moment. If the node stopped with its
     /// vote, the other would have to use the tiebreaker, and a fence would switch this machine off.
     pub(crate) fn has_online_partner(&self) -> bool {
-        let is_online = |key| self.shares_tiebreaker(key) && self.reaches(key, &self.called(key));
-        let partner = self.raft.as_ref().and_then(Raft::partner);
-        !self.live.is_empty() && partner.is_some_and(is_online)
+        let is_online = |key| {
+            self.cx.shares_tiebreaker(key) && self.cx.reaches(key, &self.cx.display_name(key))
+        };
+        let partner = self.cx.raft.as_ref().and_then(Raft::partner);
+        !self.cx.live.is_empty() && partner.is_some_and(is_online)
     }
 
     /// The changes that let the other voters decide without this node; none where they do anyway.
     fn farewell_changes(&self) -> Vec<MemberOperation> {
-        let Some(raft) = &self.raft else {
+        let Some(raft) = &self.cx.raft else {
             return Vec::new();
         };
         let configuration = raft.configuration();
-        let me = self.endpoint.key;
+        let me = self.cx.endpoint.key;
         let nodes = self.active_nodes();
         let is_there = |key: &NodeKey| *key != me && nodes.iter().any(|node| node.key == *key);
         if self.shrinks_with_nodes() && !self.growth.is_system_stopping {
@@ -616,7 +599,7 @@ impl Replica {
         let stops = |key: &NodeKey| {
             self.growth.scales_down
                 && !self.is_in_pair()
-                && self.is_shutting_down(&self.called(*key))
+                && self.is_shutting_down(&self.cx.display_name(*key))
         };
         let is_there = |key: &NodeKey| is_there(key) && !stops(key);
         if self.growth.scales_down && !configuration.all_members().any(|key| is_there(&key)) {
@@ -643,10 +626,13 @@ impl Replica {
             let may_return = |key| {
                 !is_there(&key)
                     && !stops(&key)
-                    && !self.presence.was_stopped(&self.called(key), key)
+                    && !self
+                        .cx
+                        .presence
+                        .was_stopped(&self.cx.display_name(key), key)
             };
             let keeps_vote = self.backing.census.is_some()
-                && !self.storage.is_ephemeral()
+                && !self.cx.storage.is_ephemeral()
                 && others().any(may_return);
             if keeps_vote || self.is_shut_down_with_others() {
                 return Vec::new();
@@ -675,19 +661,21 @@ impl Replica {
 
     /// Whether each voter that stops gives up its vote. With `replicas`, two voters would shrink to one.
     fn shrinks_with_nodes(&self) -> bool {
-        self.mode.is_elect() && self.backing.census.is_none()
+        self.cx.mode.is_elect() && self.backing.census.is_none()
     }
 
     /// Whether this voter has to pass its vote on to members that keep running, even if that means waiting for an election.
     pub(crate) fn is_scaling_down(&self) -> bool {
-        let me = self.endpoint.key;
-        let stays =
-            |key| key != me && !self.is_stopping(key) && self.reaches(key, &self.called(key));
+        let me = self.cx.endpoint.key;
+        let stays = |key| {
+            key != me && !self.is_stopping(key) && self.cx.reaches(key, &self.cx.display_name(key))
+        };
         self.shrinks_with_nodes()
-            && self.is_voter(me)
-            && !self.live.is_empty()
+            && self.cx.is_voter(me)
+            && !self.cx.live.is_empty()
             && self.no_quorum().is_none()
             && self
+                .cx
                 .raft
                 .as_ref()
                 .is_some_and(|raft| raft.configuration().all_members().any(stays))
@@ -697,8 +685,8 @@ impl Replica {
     pub(crate) fn track_stops(&mut self, event: &PresenceEvent) {
         match event {
             // A voter's will may overtake its farewell, or its network go down before it stops, so any end counts.
-            PresenceEvent::Departed(node) if self.is_voter(node.key) => {
-                self.growth.voter_stopped_at = Some(self.now);
+            PresenceEvent::Departed(node) if self.cx.is_voter(node.key) => {
+                self.growth.voter_stopped_at = Some(self.cx.now);
             }
             PresenceEvent::Arrived(node) => drop(self.growth.farewells.remove(&node.key)),
             PresenceEvent::Departed(_) | PresenceEvent::Changed(_) => {}
@@ -709,17 +697,17 @@ impl Replica {
     ///
     /// The leader reports it for members. It cannot tell a newcomer from an observer, so a newcomer reports it too.
     pub(crate) fn missing_vote(&self) -> Option<Problem> {
-        let raft = self.raft.as_ref()?;
+        let raft = self.cx.raft.as_ref()?;
         let committed = raft.committed_configuration()?;
         let is_weak = |voters: &Members| (1..3).contains(&voters.len());
         let could_vote =
             |node: &&ActiveNode| raft.configuration().is_member(node.key) && node.role != WITNESS;
         let is_missing = (raft.leads() || self.is_to_join())
-            && self.grows()
+            && self.cx.grows()
             && self.shrinks_with_nodes()
             && self.most_voters() >= 3
             && (is_weak(&committed.voters) || is_weak(&committed.outgoing))
-            && self.presence.active().filter(could_vote).count() >= 2;
+            && self.cx.presence.active().filter(could_vote).count() >= 2;
         is_missing.then(|| {
             Problem::new(
                 "a third node is online, but has no vote yet",
@@ -733,15 +721,18 @@ impl Replica {
             .growth
             .voter_stopped_at
             .filter(|_| !self.growth.scales_down);
-        self.growth.is_system_stopping || stopped_at.is_some_and(|at| self.now.since(at) < TOGETHER)
+        self.growth.is_system_stopping
+            || stopped_at.is_some_and(|at| self.cx.now.since(at) < TOGETHER)
     }
 
     /// Whether [`Input::SystemStopping`](crate::Input::SystemStopping) would change anything. In a cluster whose votes follow the nodes, a stop
     /// may leave fewer voters if one is offline already.
     pub fn heeds_system_state(&self) -> bool {
-        let voters = self.voters();
-        let misses_voter = voters.iter().any(|(key, name)| !self.reaches(*key, name));
-        self.grows() && (misses_voter || self.growth.scales_down || self.shrinks_with_nodes())
+        let voters = self.cx.voters();
+        let misses_voter = voters
+            .iter()
+            .any(|(key, name)| !self.cx.reaches(*key, name));
+        self.cx.grows() && (misses_voter || self.growth.scales_down || self.shrinks_with_nodes())
             || self.pair.as_ref().is_some_and(Pair::takes_over_by_time)
     }
 
@@ -749,7 +740,7 @@ impl Replica {
     /// alone, because that one may be next.
     pub(crate) fn on_system_stopping(&mut self) {
         self.growth.is_system_stopping = true;
-        let has_partner = self.raft.as_ref().and_then(Raft::partner).is_some();
+        let has_partner = self.cx.raft.as_ref().and_then(Raft::partner).is_some();
         if has_partner {
             self.with_pair(|pair, _, _| pair.on_system_stopping());
         }
@@ -759,7 +750,7 @@ impl Replica {
 
     /// A member as a request names it, where two may share a name.
     fn exactly(&self, key: NodeKey) -> String {
-        format!("{}#{:032x}", self.called(key), key.0)
+        format!("{}#{:032x}", self.cx.display_name(key), key.0)
     }
 
     fn request_change(&mut self, members: Vec<MemberOperation>, timeout: Duration) {
@@ -772,14 +763,15 @@ impl Replica {
         );
         // Where too many are under way it is asked for again later.
         let _ = self
+            .cx
             .requests
-            .submit(OWN_REQUEST, operation, timeout, self.now);
+            .submit(OWN_REQUEST, operation, timeout, self.cx.now);
     }
 
     fn own_request_has_ended(&self) -> bool {
         let is_own =
             |effect: &Effect| matches!(effect, Effect::Done { token, .. } if *token == OWN_REQUEST);
-        self.effects.iter().any(is_own)
+        self.cx.effects.iter().any(is_own)
     }
 }
 

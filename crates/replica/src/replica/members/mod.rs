@@ -9,26 +9,25 @@
 
 pub(super) mod autopilot;
 pub(super) mod growth;
-mod limits;
+
 mod metric_updates;
 pub(super) mod metric_votes;
 pub(super) mod quorum;
 pub(super) mod roll_call;
-mod versions;
+
 pub(super) mod voters;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use protocol::wire::{Answer, Change, LeaseChoice, Member, MemberOperation, Members};
+use protocol::wire::{Answer, Change, LeaseChoice, MemberOperation};
 use raft::{
     ChangeError, ChangeId, ChangeRefusal, ClientId, MemberChange, NodeKey, Refusal, RequestNumber,
 };
 
+use crate::context::{Phase, Requester, WITNESS};
 use crate::interface::{StopReason, TransferReason};
 use crate::presence::{ActiveNode, OBSERVER, Standing};
-use crate::replica::serve::asked::Asked;
-use crate::replica::status::WITNESS;
-use crate::replica::{Phase, Replica};
+use crate::replica::Replica;
 
 /// How many changes are remembered as answered.
 const MAX_ANSWERED: usize = 64;
@@ -38,29 +37,25 @@ const MAX_ANSWERED: usize = 64;
 pub(super) struct Membership {
     last_change: ChangeId,
     /// The request for each change, and the members that lose their vote by it.
-    changes: BTreeMap<ChangeId, (Asked, BTreeSet<NodeKey>)>,
+    changes: BTreeMap<ChangeId, (Requester, BTreeSet<NodeKey>)>,
     /// Changes that were made, by client and request: a retry is not a second change.
     answered: std::collections::VecDeque<(ClientId, RequestNumber)>,
     /// The node has been a member while this process ran, or was when it began.
     was_member: bool,
     /// It had a vote in the last committed configuration that it was a member of.
     was_voter: bool,
-    /// A member that is online may run an older build.
-    pub(super) mixed: bool,
-}
-
-impl Membership {
-    pub(super) fn new() -> Membership {
-        Membership {
-            mixed: true,
-            ..Membership::default()
-        }
-    }
 }
 
 impl Replica {
-    pub(super) fn on_change(&mut self, asked: Asked, change: &Change, lease: Option<LeaseChoice>) {
-        let same = |other: &Asked| (other.client, other.number) == (asked.client, asked.number);
+    pub(super) fn on_change(
+        &mut self,
+        requester: Requester,
+        change: &Change,
+        lease: Option<LeaseChoice>,
+    ) {
+        let same = |other: &Requester| {
+            (other.client, other.number) == (requester.client, requester.number)
+        };
         if self
             .membership
             .changes
@@ -72,18 +67,18 @@ impl Replica {
         if self
             .membership
             .answered
-            .contains(&(asked.client, asked.number))
+            .contains(&(requester.client, requester.number))
         {
-            return self.reply(&asked, self.members_answer());
+            return self.cx.reply(&requester, self.cx.members_answer());
         }
-        if let Some(why) = self.older_build() {
-            return self.reply(&asked, Answer::NotYet(why));
+        if let Some(why) = self.cx.older_build() {
+            return self.cx.reply(&requester, Answer::NotYet(why));
         }
         match self.resolve(change) {
-            Err(why) => self.reply(&asked, Answer::Refused(why)),
-            Ok(Err(why)) => self.reply(&asked, Answer::NotYet(why)),
+            Err(why) => self.cx.reply(&requester, Answer::Refused(why)),
+            Ok(Err(why)) => self.cx.reply(&requester, Answer::NotYet(why)),
             Ok(Ok(members)) => {
-                let raft = self.raft.as_ref();
+                let raft = self.cx.raft.as_ref();
                 let settings = raft.and_then(|raft| change.settings_after(raft.settings(), lease));
                 self.membership.last_change = self.membership.last_change.next();
                 let id = self.membership.last_change;
@@ -92,8 +87,8 @@ impl Replica {
                     _ => None,
                 };
                 let leave: BTreeSet<NodeKey> = members.iter().filter_map(leaves).collect();
-                self.note_farewell(&asked, &leave);
-                self.membership.changes.insert(id, (asked, leave));
+                self.note_farewell(&requester, &leave);
+                self.membership.changes.insert(id, (requester, leave));
                 self.consensus(raft::Input::Reconfigure {
                     id,
                     members,
@@ -105,7 +100,7 @@ impl Replica {
 
     /// The steps by key, without those that are done already. The inner error may pass by itself.
     fn resolve(&self, change: &Change) -> Result<Result<Vec<MemberChange>, String>, String> {
-        let Some(raft) = &self.raft else {
+        let Some(raft) = &self.cx.raft else {
             return Ok(Err("the cluster is not formed".to_owned()));
         };
         let configuration = raft.configuration();
@@ -126,7 +121,7 @@ impl Replica {
                         ));
                     }
                     if !configuration.is_member(key) {
-                        if let Some(why) = self.older_build_of(key) {
+                        if let Some(why) = self.cx.older_build_of(key) {
                             return Ok(Err(why));
                         }
                         let witness = *witness;
@@ -176,7 +171,7 @@ impl Replica {
         who: &str,
         is_meant: impl Fn(NodeKey) -> bool,
     ) -> Result<Option<NodeKey>, String> {
-        let Some(raft) = &self.raft else {
+        let Some(raft) = &self.cx.raft else {
             return Ok(None);
         };
         let configuration = raft.configuration();
@@ -201,7 +196,7 @@ impl Replica {
     /// The member that `who` names, a voter if there is one: where a node that lost its disk learns beside
     /// its former self, both have this name, and only one of them votes.
     pub(super) fn voter_or_member(&self, who: &str) -> Result<Option<NodeKey>, String> {
-        let votes = |key| self.is_voter(key);
+        let votes = |key| self.cx.is_voter(key);
         match self.member(who, votes)? {
             Some(key) => Ok(Some(key)),
             None => self.member(who, |_| true),
@@ -210,7 +205,7 @@ impl Replica {
 
     /// A node that is there, whether or not it is a member.
     fn present(&self, who: &str) -> Result<Option<(NodeKey, String)>, String> {
-        let has_proved_alive = |node: &ActiveNode| match self.presence.standing(&node.name) {
+        let has_proved_alive = |node: &ActiveNode| match self.cx.presence.standing(&node.name) {
             Standing::There(proved, _) => proved.key == node.key,
             Standing::Doubtful | Standing::Gone => false,
         };
@@ -221,7 +216,7 @@ impl Replica {
             // An observer without a disk holds no log.
             .filter(|node| node.role != OBSERVER)
             // The agreed list may be that of a restored snapshot, or of a former leader.
-            .filter(|node| self.is_member(node.key) || has_proved_alive(node))
+            .filter(|node| self.cx.is_member(node.key) || has_proved_alive(node))
             .collect();
         match found.as_slice() {
             [] => Ok(None),
@@ -231,12 +226,12 @@ impl Replica {
     }
 
     fn is_started_as_witness(&self, key: NodeKey) -> bool {
-        let node = self.presence.active().find(|node| node.key == key);
+        let node = self.cx.presence.active().find(|node| node.key == key);
         node.is_some_and(|node| node.role == WITNESS)
     }
 
     pub(super) fn on_change_done(&mut self, id: ChangeId) {
-        let Some((asked, _)) = self.membership.changes.remove(&id) else {
+        let Some((requester, _)) = self.membership.changes.remove(&id) else {
             return;
         };
         if self.membership.answered.len() >= MAX_ANSWERED {
@@ -244,20 +239,20 @@ impl Replica {
         }
         self.membership
             .answered
-            .push_back((asked.client, asked.number));
-        self.reply(&asked, self.members_answer());
-        self.outdated.rank = true;
+            .push_back((requester.client, requester.number));
+        self.cx.reply(&requester, self.cx.members_answer());
+        self.cx.outdated.rank = true;
     }
 
     pub(super) fn on_change_refused(&mut self, id: ChangeId, refusal: ChangeRefusal) {
-        let Some((asked, mut leave)) = self.membership.changes.remove(&id) else {
+        let Some((requester, mut leave)) = self.membership.changes.remove(&id) else {
             return;
         };
         leave.extend(self.predecessor_that_stops());
         let successor = self.best_successor_but(&leave);
         let not_yet = |why: &str| Answer::NotYet(why.to_owned());
         let answer = match refusal {
-            ChangeRefusal::NotLeader { leader } => self.refusal(Refusal::NotLeader { leader }),
+            ChangeRefusal::NotLeader { leader } => self.cx.refusal(Refusal::NotLeader { leader }),
             // The next leader may complete it, or undo it: this node cannot know, and does not answer.
             ChangeRefusal::Deposed => return,
             ChangeRefusal::TooEarly => not_yet("the leader has just been elected"),
@@ -269,8 +264,8 @@ impl Replica {
                 not_yet("no majority of the voters, as they are or as they would be, is heard")
             }
             ChangeRefusal::NotCaughtUp(key) => {
-                let name = self.called(key);
-                let follower = self.raft.as_ref().and_then(|raft| raft.follower(key));
+                let name = self.cx.display_name(key);
+                let follower = self.cx.raft.as_ref().and_then(|raft| raft.follower(key));
                 Answer::NotYet(match follower.is_some_and(|follower| follower.is_heard) {
                     true => format!("{name} is still being brought up to date"),
                     false => format!("{name} does not answer"),
@@ -287,17 +282,19 @@ impl Replica {
             },
             ChangeRefusal::Invalid(error) => Answer::Refused(self.explain(error)),
         };
-        self.reply(&asked, answer);
+        self.cx.reply(&requester, answer);
     }
 
     fn explain(&self, error: ChangeError) -> String {
         match error {
             ChangeError::Joint => "another change is under way".to_owned(),
-            ChangeError::Twice(key) => format!("{} is named twice", self.called(key)),
-            ChangeError::Member(key) => format!("{} is a member already", self.called(key)),
-            ChangeError::NotAMember(key) => format!("{} is no member", self.called(key)),
-            ChangeError::NotALearner(key) => format!("{} is no learner", self.called(key)),
-            ChangeError::NotAVoter(key) => format!("{} has no vote", self.called(key)),
+            ChangeError::Twice(key) => format!("{} is named twice", self.cx.display_name(key)),
+            ChangeError::Member(key) => {
+                format!("{} is a member already", self.cx.display_name(key))
+            }
+            ChangeError::NotAMember(key) => format!("{} is no member", self.cx.display_name(key)),
+            ChangeError::NotALearner(key) => format!("{} is no learner", self.cx.display_name(key)),
+            ChangeError::NotAVoter(key) => format!("{} has no vote", self.cx.display_name(key)),
             ChangeError::NoVoters => "no voter would be left that can lead".to_owned(),
             ChangeError::TooMany => format!(
                 "a cluster has at most {} voters and {} learners; a node that only reads can stay an observer",
@@ -310,57 +307,10 @@ impl Replica {
         }
     }
 
-    pub(super) fn called(&self, key: NodeKey) -> String {
-        self.name_of(key)
-            .map_or_else(|| key.to_string(), |name| name.to_string())
-    }
-
-    pub(super) fn members_answer(&self) -> Answer {
-        let raft = self.raft.as_ref();
-        let source = raft.and_then(|raft| raft.settings().recorded_source);
-        Answer::Members(self.members(), source)
-    }
-
-    /// The members of the cluster, as this node knows them.
-    pub fn members(&self) -> Members {
-        let Some(raft) = &self.raft else {
-            return Members::default();
-        };
-        let configuration = raft.configuration();
-        let member = |key: NodeKey| {
-            let follower = raft.follower(key);
-            let incoming = configuration.voters.contains_key(&key);
-            let outgoing = configuration.outgoing.contains_key(&key);
-            let name = configuration.name(key).unwrap_or_default();
-            // One that was only just added, or under a leader that was, has had no time to answer.
-            let is_new = follower.is_some_and(|follower| follower.match_index.0 == 0);
-            let is_there = |node: &ActiveNode| node.key == key;
-            let may_answer = is_new && self.presence.get(name).is_some_and(is_there);
-            Member {
-                name: name.to_owned(),
-                key,
-                voter: incoming || outgoing,
-                witness: configuration.is_witness(key),
-                leaving: outgoing && !incoming,
-                heard: may_answer || follower.is_some_and(|follower| follower.is_heard),
-                caught_up: follower.is_some_and(|follower| follower.is_caught_up),
-                match_index: follower.map_or(0, |follower| follower.match_index.0),
-            }
-        };
-        let mut members: Vec<Member> = configuration.all_members().map(member).collect();
-        members.sort_by(|a, b| (&a.name, a.key).cmp(&(&b.name, b.key)));
-        Members {
-            members,
-            settings: configuration.settings,
-            index: raft.configuration_index().0,
-            leader: self.leader().map_or(String::new(), |name| name.to_string()),
-        }
-    }
-
     /// A node that begins with a log in which it is a member may have been removed since.
     pub(super) fn begin_membership(&mut self) {
-        let me = self.endpoint.key;
-        let raft = self.raft.as_ref();
+        let me = self.cx.endpoint.key;
+        let raft = self.cx.raft.as_ref();
         self.membership.was_member = raft.is_some_and(|raft| raft.configuration().is_member(me));
     }
 
@@ -368,11 +318,11 @@ impl Replica {
     /// back, without a vote as any node may, and would else learn and stop once more. That is the last of a
     /// step: what a leader that removed itself says to the others goes out before.
     pub(super) fn check_membership(&mut self) {
-        let Some(raft) = &self.raft else { return };
-        let me = self.endpoint.key;
+        let Some(raft) = &self.cx.raft else { return };
+        let me = self.cx.endpoint.key;
         let newest = raft.configuration();
-        if newest.is_member(me) && newest.is_witness(me) != self.witness {
-            return self.stop(match self.witness {
+        if newest.is_member(me) && newest.is_witness(me) != self.cx.witness {
+            return self.stop(match self.cx.witness {
                 true => StopReason::NoWitness,
                 false => StopReason::Witness,
             });
@@ -397,8 +347,8 @@ impl Replica {
         self.membership.was_member |= is_member && is_here;
         if removed && self.was_displaced(newest) {
             self.membership.was_member = false;
-        } else if removed && self.phase == Phase::Running {
-            self.outdated.rank = true;
+        } else if removed && self.cx.phase == Phase::Running {
+            self.cx.outdated.rank = true;
             self.stop(StopReason::Removed);
         }
     }

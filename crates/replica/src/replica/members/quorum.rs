@@ -4,10 +4,8 @@
 //! good: it says how long it has been away, and names the way out that loses nothing before the one that
 //! may.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use protocol::name::Name;
 use raft::{NodeKey, Time};
 
 use crate::replica::Replica;
@@ -30,11 +28,11 @@ impl Replica {
     /// Notices when a majority goes or comes back. With a leader there is one; without, each step that
     /// the search for one takes looks again.
     pub(crate) fn watch_quorum(&mut self) {
-        if self.is_led() || self.has_quorum() {
+        if self.cx.is_led() || self.has_quorum() {
             (self.quorum.missing_since, self.quorum.is_lost) = (None, false);
             return;
         }
-        let since = self.quorum.offline_since.unwrap_or(self.now);
+        let since = self.quorum.offline_since.unwrap_or(self.cx.now);
         self.quorum.missing_since.get_or_insert(since);
         self.quorum.is_lost = self.quorum.is_lost || self.no_quorum().is_some();
     }
@@ -62,19 +60,19 @@ impl Replica {
     /// The trouble of a majority that is missing, unless it may be back in a moment.
     pub(crate) fn no_quorum(&self) -> Option<Trouble> {
         let since = self.quorum.missing_since?;
-        if self.now < self.told_at(since) || self.is_fencing() {
+        if self.cx.now < self.told_at(since) || self.is_fencing() {
             return None;
         }
         Some(self.missing_voters_since(since))
     }
 
     fn missing_voters_since(&self, since: Time) -> Trouble {
-        let voters = self.voters();
+        let voters = self.cx.voters();
         let missing = voters
             .iter()
-            .filter(|(key, name)| !self.reaches(**key, name));
+            .filter(|(key, name)| !self.cx.reaches(**key, name));
         let missing: Vec<String> = missing.map(|(_, name)| name.clone()).collect();
-        let since = self.seconds(since);
+        let since = self.cx.unix_seconds(since);
         self.ask_pair(|pair, node| pair.undecided(node, &missing, since))
             .unwrap_or(Trouble::NoQuorum {
                 voters: voters.len(),
@@ -87,34 +85,23 @@ impl Replica {
     fn told_at(&self, missing_since: Time) -> Time {
         let since = match self.quorum.is_lost {
             true => missing_since,
-            false => missing_since.max(self.presence.rush.answered_at),
+            false => missing_since.max(self.cx.presence.rush.answered_at),
         };
-        since + TOLD_AFTER.max(4 * self.pace.broker)
+        since + TOLD_AFTER.max(4 * self.cx.broker_round_trip)
     }
 
     fn has_quorum(&self) -> bool {
-        let Some(raft) = &self.raft else {
+        let Some(raft) = &self.cx.raft else {
             return true; // There is no cluster yet that could have lost it.
         };
-        let voters = self.voters();
+        let voters = self.cx.voters();
         let there = |key: NodeKey| {
             let name = voters.get(&key);
-            name.is_some_and(|name| self.reaches(key, name))
+            name.is_some_and(|name| self.cx.reaches(key, name))
         };
         match raft.configuration().voters.is_empty() {
             true => 2 * voters.keys().filter(|key| there(**key)).count() > voters.len(),
             false => raft.configuration().has_quorum(there),
         }
-    }
-
-    pub(crate) fn reaches(&self, key: NodeKey, name: &str) -> bool {
-        let other = Name::new(name).ok();
-        let other = other.and_then(|name| self.presence.get(&name));
-        key == self.endpoint.key || other.is_some_and(|node| node.key == key)
-    }
-
-    /// All that vote, by key. Before anything has come in, what was formed is all that is known.
-    pub(crate) fn voters(&self) -> BTreeMap<NodeKey, String> {
-        crate::formation::voters(self.raft.as_ref(), self.lobby.formation())
     }
 }

@@ -39,13 +39,13 @@ use protocol::topic::Topic;
 use protocol::wire::{Body, RollAnswer, RollCall as Call, Write};
 use raft::{NodeKey, Raft, RequestNumber, Role, Term, Time};
 
+use crate::context::{Phase, VOTER_ROLES};
 use crate::interface::Event;
 use crate::presence::agreed::{Agreed, AgreedNode, AgreedRole};
 use crate::presence::window::{MAX_WINDOW, draw_in};
 use crate::presence::{ActiveNode, Asks, PresenceEvent, Standing, Status};
+use crate::replica::Replica;
 use crate::replica::members::metric_updates::MetricUpdates;
-use crate::replica::status::SOURCES;
-use crate::replica::{Phase, Replica};
 
 /// How many records one entry writes, and how many bytes of them.
 const BATCH: usize = 256;
@@ -125,7 +125,7 @@ impl Watching<'_> {
         let configuration = self.raft.map(Raft::configuration);
         self.all
             || configuration.is_some_and(|configuration| configuration.is_voter(node.key))
-            || SOURCES.contains(&node.role.as_str())
+            || VOTER_ROLES.contains(&node.role.as_str())
     }
 }
 
@@ -139,15 +139,18 @@ impl Replica {
     pub(crate) fn watching(&self) -> Watching<'_> {
         Watching {
             all: self.roll_call.watches_all,
-            raft: self.raft.as_ref(),
+            raft: self.cx.raft.as_ref(),
         }
     }
 
     /// The leader and a witness watch all nodes; so does a voter as long as nothing is agreed, and every node of a
     /// small cluster that has no majority to agree on anything.
     fn is_to_watch_all(&self) -> bool {
-        let nobody = || self.is_voter(self.endpoint.key) && self.roll_call.agreed.is_empty();
-        self.role() == Some(Role::Leader) || self.witness || nobody() || self.is_agreed_list_stuck()
+        let nobody = || self.cx.is_voter(self.cx.endpoint.key) && self.roll_call.agreed.is_empty();
+        self.cx.role() == Some(Role::Leader)
+            || self.cx.witness
+            || nobody()
+            || self.is_agreed_list_stuck()
     }
 
     fn is_agreed_list_stuck(&self) -> bool {
@@ -157,8 +160,8 @@ impl Replica {
     /// Counts the agreed nodes as online until those without a proof have been asked in vain.
     fn adopt_agreed(&mut self) {
         for node in self.roll_call.agreed.nodes() {
-            if node.name != self.endpoint.name {
-                self.presence.adopt(node, self.now);
+            if node.name != self.cx.endpoint.name {
+                self.cx.presence.adopt(node, self.cx.now);
             }
         }
     }
@@ -169,9 +172,9 @@ impl Replica {
     }
 
     fn observes(&self) -> bool {
-        match self.raft {
-            None => self.lobby.observes(),
-            Some(_) => !self.is_voter(self.endpoint.key),
+        match self.cx.raft {
+            None => self.cx.lobby.observes(),
+            Some(_) => !self.cx.is_voter(self.cx.endpoint.key),
         }
     }
 
@@ -179,22 +182,23 @@ impl Replica {
     /// disk of this cluster, and that node would found another one beside the state that is held here. Where another
     /// cluster is there already, such as the one that was recovered from this, a new node belongs to that.
     fn is_left_alone(&self) -> bool {
-        let is_member = self.is_member(self.endpoint.key) || self.lobby.is_auto();
-        is_member && !self.is_led() && !self.split_brain.has_foreign_nodes()
+        let is_member = self.cx.is_member(self.cx.endpoint.key) || self.cx.lobby.is_auto();
+        is_member && !self.cx.is_led() && !self.split_brain.has_foreign_nodes()
     }
 
     /// We were cut off from one broker of several.
     pub(crate) fn doubt_link(&mut self, link: Link) {
-        let watching = watching(self.roll_call.watches_all, &self.raft);
-        self.presence
-            .on_link_lost(link, |node| watching.watches(node), self.now);
+        let watching = watching(self.roll_call.watches_all, &self.cx.raft);
+        self.cx
+            .presence
+            .on_link_lost(link, |node| watching.watches(node), self.cx.now);
     }
 
     /// A first session is up.
     pub(crate) fn expect_kept_births(&mut self) {
         self.roll_call.kept_births = false;
-        self.presence.rush.on_connected(self.now);
-        self.roll_call.unheard_at = Some(self.now + KEPT_BIRTHS);
+        self.cx.presence.rush.on_connected(self.cx.now);
+        self.roll_call.unheard_at = Some(self.cx.now + KEPT_BIRTHS);
     }
 
     /// A broker brought a status that it had kept.
@@ -206,30 +210,31 @@ impl Replica {
     /// retain nothing, or do not bring it to a subscription with a wildcard. By their metrics the next
     /// candidate is chosen.
     fn take_over_unheard(&mut self) {
-        if self.unheard_deadline().is_none_or(|at| self.now < at) {
+        if self.unheard_deadline().is_none_or(|at| self.cx.now < at) {
             return;
         }
         self.roll_call.unheard_at = None;
-        let raft = self.raft.as_ref();
+        let raft = self.cx.raft.as_ref();
         for node in self.roll_call.agreed.nodes() {
             let votes = raft.is_some_and(|raft| raft.configuration().is_voter(node.key));
-            if votes && node.name != self.endpoint.name && !self.presence.tracks(&node.name) {
-                self.presence.adopt(node, self.now);
-                self.outdated.rank = true;
+            if votes && node.name != self.cx.endpoint.name && !self.cx.presence.tracks(&node.name) {
+                self.cx.presence.adopt(node, self.cx.now);
+                self.cx.outdated.rank = true;
             }
         }
     }
 
     fn unheard_deadline(&self) -> Option<Time> {
-        let known = self.phase == Phase::Running && !self.roll_call.agreed.is_empty();
+        let known = self.cx.phase == Phase::Running && !self.roll_call.agreed.is_empty();
         self.roll_call.unheard_at.filter(|_| known)
     }
 
     /// We were cut off.
     pub(crate) fn doubt_everyone(&mut self) {
-        let watching = watching(self.roll_call.watches_all, &self.raft);
-        self.presence
-            .on_reconnected(|node| watching.watches(node), self.now);
+        let watching = watching(self.roll_call.watches_all, &self.cx.raft);
+        self.cx
+            .presence
+            .on_reconnected(|node| watching.watches(node), self.cx.now);
     }
 
     // Asking and answering.
@@ -237,29 +242,29 @@ impl Replica {
     /// Asks the nodes that are due, and sends the answers that are due.
     pub(crate) fn call_the_roll(&mut self) {
         self.take_over_unheard();
-        if self.next_question().is_some_and(|at| at <= self.now) {
-            let challenge = self.endpoint.nonces.draw();
-            let asks = self.presence.due(challenge, self.now);
+        if self.next_question().is_some_and(|at| at <= self.cx.now) {
+            let challenge = self.cx.endpoint.nonces.draw();
+            let asks = self.cx.presence.due(challenge, self.cx.now);
             self.ask_roll(challenge, asks);
         }
         let (due, later) = std::mem::take(&mut self.roll_call.answers)
             .into_iter()
-            .partition(|(at, ..)| *at <= self.now);
+            .partition(|(at, ..)| *at <= self.cx.now);
         self.roll_call.answers = later;
         let due: Vec<(Time, Name, u64)> = due;
         for (_, to, echo) in due {
             let birth = self.birth();
             let present = Body::RollAnswer(RollAnswer { echo, birth });
-            self.endpoint.call(Some(&to), &present);
+            self.cx.endpoint.call(Some(&to), &present);
         }
     }
 
     /// Questions wait for the end of a rush, unless an election may need the answers. Most nodes prove that they are
     /// alive as they join, and so does the leader.
     fn next_question(&self) -> Option<Time> {
-        let (due, rush) = (self.presence.deadline()?, &self.presence.rush);
-        Some(match self.role() {
-            None if self.lobby.stands_by(self.now) => return None,
+        let (due, rush) = (self.cx.presence.deadline()?, &self.cx.presence.rush);
+        Some(match self.cx.role() {
+            None if self.cx.lobby.stands_by(self.cx.now) => return None,
             None => due.max(rush.answered_at),
             Some(Role::Learner) => due.max(rush.ends_at),
             Some(Role::Leader) => due.max(rush.ends_at).max(rush.greeted_at),
@@ -276,27 +281,27 @@ impl Replica {
         };
         if let Some(window) = asks.everyone {
             let window = window.min(MAX_WINDOW);
-            return self.endpoint.call(None, &call(window));
+            return self.cx.endpoint.call(None, &call(window));
         }
         for (name, asked) in asks.names {
             // An older build knows nothing of roll calls, but says how it is.
             if asked % 2 == 0 {
-                self.endpoint.call(Some(&name), &call(Duration::ZERO));
+                self.cx.endpoint.call(Some(&name), &call(Duration::ZERO));
             }
             if asked % 2 == 1 || self.is_called_by_status(&name) {
-                self.endpoint.send_in_lobby(&name, &Body::StatusRequest);
+                self.cx.endpoint.send_in_lobby(&name, &Body::StatusRequest);
             }
         }
     }
 
     /// Whether a node is also asked for its status, which admits it: consensus needs that of voters.
     fn is_called_by_status(&self, name: &Name) -> bool {
-        let node = self.presence.get(name);
-        node.is_none_or(|node| self.says_that_it_votes(node) || self.is_voter(node.key))
+        let node = self.cx.presence.get(name);
+        node.is_none_or(|node| self.cx.is_or_claims_to_be_voter(node) || self.cx.is_voter(node.key))
     }
 
     pub(crate) fn on_roll(&mut self, topic: &Topic, payload: &Bytes) -> Result<(), Refused> {
-        if self.endpoint.speaks() < 2 {
+        if self.cx.endpoint.speaks() < 2 {
             return Ok(()); // It knows nothing of this, and is asked otherwise.
         }
         let Some(Incoming {
@@ -305,21 +310,21 @@ impl Replica {
             incarnation,
             body,
             ..
-        }) = self.endpoint.receive_call(topic, payload)?
+        }) = self.cx.endpoint.receive_call(topic, payload)?
         else {
             return Ok(());
         };
         match body {
             Body::RollCall(call) => self.on_call(from, call),
             Body::RollAnswer(present) => {
-                let Endpoint { topics, ring, .. } = &self.endpoint;
+                let Endpoint { topics, ring, .. } = &self.cx.endpoint;
                 let claim = Status::parse(ring, topics.root(), &from, &present.birth)?;
                 if claim.process() != (key, incarnation) {
                     return Err(Refused::Misplaced);
                 }
                 // A late answer is no offence.
-                self.presence.on_answer(claim, present.echo, self.now);
-                self.outdated.rank |= self.is_voter(key);
+                self.cx.presence.on_answer(claim, present.echo, self.cx.now);
+                self.cx.outdated.rank |= self.cx.is_voter(key);
             }
             _ => return Err(Refused::Misplaced),
         }
@@ -327,7 +332,7 @@ impl Replica {
     }
 
     fn on_call(&mut self, from: Name, call: Call) {
-        let running = self.phase == Phase::Running && !self.live.is_empty();
+        let running = self.cx.phase == Phase::Running && !self.cx.live.is_empty();
         if !running || self.roll_call.answers.len() >= MAX_ANSWERS {
             return;
         }
@@ -339,7 +344,7 @@ impl Replica {
             self.roll_call.called.pop_front();
         }
         self.roll_call.called.push_back(question);
-        let at = self.now + draw_in(&mut self.endpoint.nonces, call.window_ms);
+        let at = self.cx.now + draw_in(&mut self.cx.endpoint.nonces, call.window_ms);
         self.roll_call.answers.push((at, from, call.challenge));
     }
 
@@ -357,26 +362,26 @@ impl Replica {
     pub(crate) fn keep_ledger(&mut self) {
         let all = self.is_to_watch_all();
         if std::mem::replace(&mut self.roll_call.watches_all, all) != all {
-            let (watching, now) = (watching(all, &self.raft), self.now);
-            self.presence.watch(|node| watching.watches(node), now);
+            let (watching, now) = (watching(all, &self.cx.raft), self.cx.now);
+            self.cx.presence.watch(|node| watching.watches(node), now);
             if self.is_agreed_list_stuck() {
                 self.adopt_agreed();
             }
         }
-        self.endpoint.observes = self.observes() && !self.is_left_alone();
-        self.endpoint.deaf_to_lobby = !self.answers_all();
-        let term = self.term();
-        let leads = self.role() == Some(Role::Leader) && self.consensus.applied_term == term;
-        if !leads || self.phase != Phase::Running {
+        self.cx.endpoint.observes = self.observes() && !self.is_left_alone();
+        self.cx.endpoint.deaf_to_lobby = !self.answers_all();
+        let term = self.cx.term();
+        let leads = self.cx.role() == Some(Role::Leader) && self.cx.consensus.applied_term == term;
+        if !leads || self.cx.phase != Phase::Running {
             self.roll_call.ledger = None;
-            self.presence.take_touched();
+            self.cx.presence.take_touched();
             return;
         }
         if self.roll_call.ledger.as_ref().map(|ledger| ledger.term) != Some(term) {
             self.begin_ledger(term);
         }
         self.note_changes();
-        if !self.can_work() || self.is_mixed() {
+        if !self.can_work() || self.cx.is_mixed() {
             return;
         }
         let batch = self.next_batch();
@@ -388,7 +393,7 @@ impl Replica {
                     None => Action::Delete(KeyRange::Key(key)),
                 }
             });
-            let number = self.propose_own(Write::Own(actions.collect()));
+            let number = self.cx.propose_own(Write::Own(actions.collect()));
             if let Some(ledger) = &mut self.roll_call.ledger {
                 ledger.proposed = number;
             }
@@ -399,7 +404,7 @@ impl Replica {
     fn begin_ledger(&mut self, term: Term) {
         self.follow_agreed();
         self.adopt_agreed();
-        self.outdated.rank = true;
+        self.cx.outdated.rank = true;
         if !self.roll_call.kept_births {
             self.call_unknown();
         }
@@ -411,36 +416,38 @@ impl Replica {
 
     /// Asks all nodes whether they are online: this one may have missed those that came when no node led.
     fn call_unknown(&mut self) {
-        let challenge = self.endpoint.nonces.draw();
-        self.presence.open_call(challenge, self.now + 2 * OPEN_CALL);
+        let challenge = self.cx.endpoint.nonces.draw();
+        self.cx
+            .presence
+            .open_call(challenge, self.cx.now + 2 * OPEN_CALL);
         let window_ms = OPEN_CALL.as_millis() as u32;
         let call = Body::RollCall(Call {
             challenge,
             window_ms,
         });
-        self.endpoint.call(None, &call);
+        self.cx.endpoint.call(None, &call);
     }
 
     /// Notes the nodes whose record may have to change.
     fn note_changes(&mut self) {
-        let configuration = self.raft.as_ref().map(Raft::configuration_index);
+        let configuration = self.cx.raft.as_ref().map(Raft::configuration_index);
         let configuration = configuration.unwrap_or_default();
         let RollCall { agreed, ledger, .. } = &mut self.roll_call;
         let Some(ledger) = ledger else { return };
-        ledger.dirty.append(&mut self.presence.take_touched());
+        ledger.dirty.append(&mut self.cx.presence.take_touched());
         // Also right after it begins: no entry has index 0.
         if std::mem::replace(&mut ledger.configuration, configuration) != configuration {
             let agreed = agreed.nodes().map(|node| &node.name);
-            let names = agreed.chain(self.presence.names());
+            let names = agreed.chain(self.cx.presence.names());
             ledger.dirty.extend(names.cloned());
-            ledger.dirty.insert(self.endpoint.name.clone());
+            ledger.dirty.insert(self.cx.endpoint.name.clone());
         }
-        if std::mem::replace(&mut ledger.metric, self.metric) != self.metric {
-            ledger.dirty.insert(self.endpoint.name.clone());
+        if std::mem::replace(&mut ledger.metric, self.cx.metric) != self.cx.metric {
+            ledger.dirty.insert(self.cx.endpoint.name.clone());
         }
-        if ledger.tags != self.board.tags {
-            ledger.tags = self.board.tags.clone();
-            ledger.dirty.insert(self.endpoint.name.clone());
+        if ledger.tags != self.cx.tags {
+            ledger.tags = self.cx.tags.clone();
+            ledger.dirty.insert(self.cx.endpoint.name.clone());
         }
         let written = |(name, record): &(Name, Option<Bytes>)| {
             agreed.get(name).map(AgreedNode::to_json) == *record
@@ -457,13 +464,13 @@ impl Replica {
             return Vec::new();
         };
         let mut batch = Vec::new();
-        if ledger.pending.is_empty() && self.now >= ledger.next_at {
+        if ledger.pending.is_empty() && self.cx.now >= ledger.next_at {
             batch = self.batch(&mut ledger);
         }
         if !batch.is_empty() {
             ledger.pending.clone_from(&batch);
-            let is_busy = self.presence.rush.causes_load(self.now);
-            ledger.next_at = self.now + if is_busy { RUSH_GAP } else { GAP };
+            let is_busy = self.cx.presence.rush.causes_load(self.cx.now);
+            ledger.next_at = self.cx.now + if is_busy { RUSH_GAP } else { GAP };
         }
         self.roll_call.ledger = Some(ledger);
         batch
@@ -484,8 +491,8 @@ impl Replica {
                 (Some(after), before) if after.as_ref() == before => {}
                 (Some(Some(after)), Some(before)) if after.differs_by_metric(before) => {
                     let last = ledger.metric_at.get(&name);
-                    let at = last.map_or(self.now, |at| *at + METRIC_INTERVAL);
-                    ledger.metric_updates.add(at.max(self.now), name);
+                    let at = last.map_or(self.cx.now, |at| *at + METRIC_INTERVAL);
+                    ledger.metric_updates.add(at.max(self.cx.now), name);
                 }
                 (Some(after), _) => {
                     if after.is_none() {
@@ -498,13 +505,13 @@ impl Replica {
         let mut metrics = 0;
         while more
             && metrics < METRICS
-            && let Some(name) = ledger.metric_updates.take_due(self.now)
+            && let Some(name) = ledger.metric_updates.take_due(self.cx.now)
         {
             if let Some(Some(after)) = self.present_record(&name)
                 && self.roll_call.agreed.get(&name) != Some(&after)
             {
                 metrics += 1;
-                ledger.metric_at.insert(name.clone(), self.now);
+                ledger.metric_at.insert(name.clone(), self.cx.now);
                 more = take(name, Some(after.to_json()));
             }
         }
@@ -514,20 +521,20 @@ impl Replica {
     /// The right record of a node; `None` while that is in doubt, `Some(None)` if there
     /// should be none.
     fn present_record(&self, name: &Name) -> Option<Option<AgreedNode>> {
-        if *name == self.endpoint.name {
+        if *name == self.cx.endpoint.name {
             let Endpoint {
                 key, incarnation, ..
-            } = self.endpoint;
+            } = self.cx.endpoint;
             return Some(Some(AgreedNode {
                 name: name.clone(),
                 key,
                 incarnation,
                 role: self.agreed_role(key),
-                metric: self.metric,
-                tags: self.board.tags.clone(),
+                metric: self.cx.metric,
+                tags: self.cx.tags.clone(),
             }));
         }
-        match self.presence.standing(name) {
+        match self.cx.presence.standing(name) {
             Standing::There(node, incarnation) => Some(Some(AgreedNode {
                 name: name.clone(),
                 key: node.key,
@@ -542,7 +549,7 @@ impl Replica {
     }
 
     fn agreed_role(&self, key: NodeKey) -> AgreedRole {
-        let Some(raft) = &self.raft else {
+        let Some(raft) = &self.cx.raft else {
             return AgreedRole::Observer;
         };
         let configuration = raft.configuration();
@@ -561,13 +568,13 @@ impl Replica {
         {
             let names = ledger.pending.drain(..).map(|(name, _)| name);
             ledger.dirty.extend(names);
-            ledger.next_at = self.now + GAP;
+            ledger.next_at = self.cx.now + GAP;
         }
     }
 
     pub(crate) fn ledger_deadline(&self) -> Option<Time> {
         let ledger = self.roll_call.ledger.as_ref()?;
-        if !ledger.pending.is_empty() || !self.can_work() || self.membership.mixed {
+        if !ledger.pending.is_empty() || !self.can_work() || self.cx.may_be_mixed {
             return None;
         }
         let now = (!ledger.dirty.is_empty()).then_some(ledger.next_at);
@@ -580,10 +587,10 @@ impl Replica {
 
     /// Follows the state, and reports changes of nodes that this one does not watch itself.
     pub(crate) fn follow_agreed(&mut self) {
-        if self.witness {
+        if self.cx.witness {
             return;
         }
-        self.roll_call.agreed.follow(&self.store);
+        self.roll_call.agreed.follow(&self.cx.store);
         let changes = self.roll_call.agreed.take_changes();
         if changes.is_empty() {
             return;
@@ -594,28 +601,29 @@ impl Replica {
                 continue;
             };
             if let Some(after) = after {
-                self.presence
+                self.cx
+                    .presence
                     .forget_end(after, self.roll_call.ledger.is_some());
             }
-            if name == self.endpoint.name || self.watching().watches(&node) {
+            if name == self.cx.endpoint.name || self.watching().watches(&node) {
                 continue;
             }
             if let (Some(before), None) = (&before, after) {
-                self.presence.agreed_gone(before);
+                self.cx.presence.agreed_gone(before);
             }
             let event = match (before.is_some(), after.is_some()) {
                 (false, _) => PresenceEvent::Arrived(node),
                 (true, true) => PresenceEvent::Changed(node),
                 (true, false) => PresenceEvent::Departed(node),
             };
-            self.event(Event::Presence(event));
+            self.cx.event(Event::Presence(event));
         }
-        self.event(Event::Agreed);
+        self.cx.event(Event::Agreed);
     }
 
     /// An agreed node as the list of nodes shows it: by its own last status, if we have that.
     fn listed(&self, agreed: &AgreedNode) -> ActiveNode {
-        let seen = self.presence.get(&agreed.name);
+        let seen = self.cx.presence.get(&agreed.name);
         match seen.filter(|seen| seen.key == agreed.key) {
             Some(seen) => seen.clone(),
             None => agreed.as_active(),
@@ -627,12 +635,12 @@ impl Replica {
     pub(crate) fn others_there(&self) -> Vec<ActiveNode> {
         let watching = self.watching();
         let agreed = self.roll_call.agreed.nodes();
-        let agreed = agreed.filter(|node| node.name != self.endpoint.name);
-        let agreed = agreed.filter(|node| !self.presence.reports_gone(node));
+        let agreed = agreed.filter(|node| node.name != self.cx.endpoint.name);
+        let agreed = agreed.filter(|node| !self.cx.presence.reports_gone(node));
         let agreed = agreed.map(|node| self.listed(node));
         // Before anything is agreed there is only what each says itself.
         let unknown = self.roll_call.agreed.is_empty();
-        let seen = self.presence.active().filter(|node| {
+        let seen = self.cx.presence.active().filter(|node| {
             let counts = unknown || watching.watches(node);
             counts && self.roll_call.agreed.get(&node.name).is_none()
         });

@@ -8,10 +8,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use raft::{NodeKey, Raft, Time};
+use raft::{NodeKey, Time};
 
 use crate::client::missing;
-use crate::interface::{Event, Part, VoterState};
+use crate::interface::{Event, VoterState};
 use crate::replica::Replica;
 
 /// How often the voters are looked at when no voter's presence has changed.
@@ -58,12 +58,12 @@ impl Replica {
     /// Reports the voters that the first start waits for, or that it waits for other nodes to form a cluster: when
     /// that changes, and then rarely.
     pub(crate) fn report_missing_voters(&mut self) {
-        if self.is_formed() {
+        if self.cx.is_formed() {
             self.voter_reports.waiting = None;
             return;
         }
         self.report_slow_start();
-        let (now, reports) = (self.now, &mut self.voter_reports);
+        let (now, reports) = (self.cx.now, &mut self.voter_reports);
         // Voters that start side by side have the first interval to find each other.
         let waiting = reports.waiting.get_or_insert(Waiting {
             missing: None,
@@ -72,43 +72,43 @@ impl Replica {
         if now.since(waiting.reported_at) < LOOK_INTERVAL {
             return;
         }
-        let missing = missing(&self.lobby.hello(false));
+        let missing = missing(&self.cx.lobby.hello(false));
         let is_new = waiting.missing.as_ref() != Some(&missing);
         if is_new || now.since(waiting.reported_at) >= REMINDER {
             waiting.reported_at = now;
             waiting.missing = Some(missing.clone());
-            let founds_nothing = self.lobby.observes()
-                || (self.lobby.is_auto() && (self.witness || !self.lobby.may_found()));
+            let founds_nothing = self.cx.lobby.observes()
+                || (self.cx.lobby.is_auto() && (self.cx.witness || !self.cx.lobby.may_found()));
             if !missing.is_empty() || founds_nothing {
-                self.event(Event::Waiting { missing });
+                self.cx.event(Event::Waiting { missing });
             }
         }
     }
 
     fn report_slow_start(&mut self) {
-        let limit = self.now + self.time_limit(SLOW_START, SLOW_START_COMMITS);
+        let limit = self.cx.now + self.cx.time_limit(SLOW_START, SLOW_START_COMMITS);
         let due = self.voter_reports.slow_start_at.get_or_insert(limit);
-        if !self.lobby.may_found()
-            || self.lobby.lacks_replicas
-            || self.lobby.standing_trouble().is_some()
+        if !self.cx.lobby.may_found()
+            || self.cx.lobby.lacks_replicas
+            || self.cx.lobby.standing_trouble().is_some()
         {
             *due = limit;
-        } else if self.now >= *due {
-            *due = self.now + REMINDER;
-            let (awaited, crowd) = (self.lobby.awaited_node(), self.lobby.crowd_size());
-            self.event(Event::SlowStart { awaited, crowd });
+        } else if self.cx.now >= *due {
+            *due = self.cx.now + REMINDER;
+            let (awaited, crowd) = (self.cx.lobby.awaited_node(), self.cx.lobby.crowd_size());
+            self.cx.event(Event::SlowStart { awaited, crowd });
         }
     }
 
     /// Reports voters that went offline or came back, and changes of the membership.
     pub(crate) fn report_voters(&mut self) {
-        let Some(raft) = &self.raft else { return };
+        let Some(raft) = &self.cx.raft else { return };
         let reports = &self.voter_reports;
-        if !reports.is_stale && self.now < reports.look_at {
+        if !reports.is_stale && self.cx.now < reports.look_at {
             return;
         }
         let configuration = raft.configuration();
-        let now = self.now;
+        let now = self.cx.now;
         let mut seen = BTreeMap::new();
         let mut changed = Vec::new();
         for key in configuration.all_voters() {
@@ -116,10 +116,10 @@ impl Replica {
             let before = reports.seen.get(&key).copied();
             let before = before.unwrap_or(Seen::NotYet { since: now });
             let after = match before {
-                _ if self.reaches(key, name) => Seen::Now(VoterState::Online),
-                Seen::NotYet { since } if now.since(since) < self.time_limit(GRACE, 3) => before,
+                _ if self.cx.reaches(key, name) => Seen::Now(VoterState::Online),
+                Seen::NotYet { since } if now.since(since) < self.cx.time_limit(GRACE, 3) => before,
                 Seen::NotYet { .. } => Seen::Now(VoterState::NotSeen),
-                Seen::Now(VoterState::Online) if self.presence.was_stopped(name, key) => {
+                Seen::Now(VoterState::Online) if self.cx.presence.was_stopped(name, key) => {
                     Seen::Now(VoterState::Stopped)
                 }
                 Seen::Now(VoterState::Online) => Seen::Now(VoterState::Offline),
@@ -153,7 +153,7 @@ impl Replica {
             let is_first = before.is_none();
             let is_news = match before {
                 Some(before) => before != members,
-                None => self.grows() && !members.1.is_empty(),
+                None => self.cx.grows() && !members.1.is_empty(),
             };
             if is_news {
                 let (voters, learners) = members;
@@ -173,30 +173,18 @@ impl Replica {
             false => drop(self.quorum.offline_since.get_or_insert(now)),
         }
         for event in events {
-            self.event(event);
+            self.cx.event(event);
         }
     }
 
     /// This node was cut off from every broker: until the others are heard again, nothing is known of them.
     pub(crate) fn expect_voters_anew(&mut self) {
-        let since = self.now;
+        let since = self.cx.now;
         self.voter_reports.slow_start_at = None;
         for seen in self.voter_reports.seen.values_mut() {
             if *seen == Seen::Now(VoterState::Online) {
                 *seen = Seen::NotYet { since };
             }
-        }
-    }
-
-    /// This node's part in the cluster.
-    pub(crate) fn part(&self) -> Part {
-        let me = self.endpoint.key;
-        let configuration = self.raft.as_ref().map(Raft::configuration);
-        match configuration {
-            _ if self.voters().contains_key(&me) && self.witness => Part::Witness,
-            _ if self.voters().contains_key(&me) => Part::Voter,
-            Some(configuration) if configuration.is_member(me) => Part::Learner,
-            _ => Part::Observer,
         }
     }
 }

@@ -14,8 +14,9 @@ use std::time::Duration;
 use protocol::wire::{Answer, Reading};
 use raft::{ClientId, RequestNumber, Time};
 
+use crate::context::Requester;
 use crate::replica::Replica;
-use crate::replica::serve::asked::{Asked, Read};
+use crate::replica::serve::Read;
 
 /// How many bytes of answers may wait for the broker, and for how long others wait then.
 const PORTION: usize = 1 << 20;
@@ -30,7 +31,7 @@ const COUNTED: usize = 16;
 /// The confirmed reads that are yet to be answered, in order.
 #[derive(Default)]
 pub(super) struct ConfirmedReads {
-    waiting: VecDeque<(Asked, Read)>,
+    waiting: VecDeque<(Requester, Read)>,
     /// The reads of `waiting` by number: a client that has no answer yet asks again.
     known: BTreeSet<(ClientId, RequestNumber)>,
     /// No read is answered before this.
@@ -42,16 +43,16 @@ impl ConfirmedReads {
         self.waiting.len()
     }
 
-    pub(crate) fn push(&mut self, asked: Asked, read: Read) {
-        if self.known.insert((asked.client, asked.number)) {
-            self.waiting.push_back((asked, read));
+    pub(crate) fn push(&mut self, requester: Requester, read: Read) {
+        if self.known.insert((requester.client, requester.number)) {
+            self.waiting.push_back((requester, read));
         }
     }
 
-    fn pop(&mut self) -> Option<(Asked, Read)> {
-        let (asked, read) = self.waiting.pop_front()?;
-        self.known.remove(&(asked.client, asked.number));
-        Some((asked, read))
+    fn pop(&mut self) -> Option<(Requester, Read)> {
+        let (requester, read) = self.waiting.pop_front()?;
+        self.known.remove(&(requester.client, requester.number));
+        Some((requester, read))
     }
 
     pub(crate) fn clear(&mut self) {
@@ -62,19 +63,19 @@ impl ConfirmedReads {
 
 impl Replica {
     pub(crate) fn answer_confirmed_reads(&mut self) {
-        if self.now < self.serving.confirmed_reads.paused_until {
+        if self.cx.now < self.serving.confirmed_reads.paused_until {
             return;
         }
         let mut bytes = self.backlog.bytes.max(self.backlog.messages * LEAST);
         while bytes < PORTION {
-            let Some((asked, read)) = self.serving.confirmed_reads.pop() else {
+            let Some((requester, read)) = self.serving.confirmed_reads.pop() else {
                 return;
             };
             let answer = self.answer_to(read);
             bytes += cost(&answer);
-            self.reply(&asked, answer);
+            self.cx.reply(&requester, answer);
         }
-        self.serving.confirmed_reads.paused_until = self.now + PAUSE;
+        self.serving.confirmed_reads.paused_until = self.cx.now + PAUSE;
     }
 
     pub(crate) fn confirmed_reads_deadline(&self) -> Option<Time> {

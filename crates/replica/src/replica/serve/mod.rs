@@ -4,7 +4,6 @@
 //! once it is applied. A read waits until a quorum has confirmed the leader
 //! (`unconfirmed_reads.rs`). `lease_clock.rs` expires leases, and `watches/` delivers changes.
 
-pub(super) mod asked;
 mod confirmed_reads;
 pub(super) mod gathering;
 pub(super) mod lease_clock;
@@ -16,18 +15,14 @@ mod unconfirmed_reads;
 pub(super) mod watches;
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
-use protocol::name::Name;
-use protocol::wire::{
-    Answer, Body, GatherHint, MAX_VALUE, Operation, Reply, Request, Write, command,
-};
+use protocol::state::LeaseId;
+use protocol::wire::{Answer, GatherHint, MAX_VALUE, Operation, Request, Write, command};
 use raft::{ClientId, ReadId, Refusal, RequestNumber, Role};
 
-use crate::client::requests::older_leader;
+use crate::context::{Origin, Requester};
 use crate::interface::Effect;
 use crate::replica::Replica;
-use asked::{Asked, Origin, Read};
 use confirmed_reads::ConfirmedReads;
 use room::Fits;
 use unconfirmed_reads::UnconfirmedReads;
@@ -73,70 +68,65 @@ impl Replica {
             operation,
             begun,
         } = request;
-        let asked = Asked {
+        let requester = Requester {
             origin,
             client,
             number,
         };
         if let Some(refused) = self.refused_at_once(&operation) {
-            return self.reply(&asked, refused);
+            return self.cx.reply(&requester, refused);
         }
         match operation {
             // A retry of what is under way waits with it.
             Operation::Write(_) if self.serving.waiting.contains_key(&(client, number)) => {
-                self.serving.waiting.insert((client, number), asked.origin);
+                self.serving
+                    .waiting
+                    .insert((client, number), requester.origin);
             }
             Operation::Write(write) => match self.room.fits(
-                &self.store,
-                self.is_current(),
+                &self.cx.store,
+                self.cx.is_current(),
                 Some((client, number)),
                 &write,
             ) {
                 Fits::Yes(bytes) => {
                     self.prepare_token(&write);
                     self.announce_keys(&write);
-                    let begun = begun.filter(|_| !self.is_mixed());
-                    self.serving.waiting.insert((client, number), asked.origin);
+                    let begun = begun.filter(|_| !self.cx.is_mixed());
+                    self.serving
+                        .waiting
+                        .insert((client, number), requester.origin);
                     let command = command::command(client, number, settled, begun, write);
                     self.propose_write(command, bytes);
                 }
-                Fits::NotYet => self.reply(&asked, Answer::Busy),
-                Fits::No(limit) => self.read(asked, Read::Full(limit)),
+                Fits::NotYet => self.cx.reply(&requester, Answer::Busy),
+                Fits::No(limit) => self.read(requester, Read::Full(limit)),
             },
-            Operation::Change(change, lease) => self.on_change(asked, &change, lease),
-            Operation::Transfer(to) => self.on_transfer(asked, &to),
+            Operation::Change(change, lease) => self.on_change(requester, &change, lease),
+            Operation::Transfer(to) => self.on_transfer(requester, &to),
             Operation::KeepAlive(lease)
                 if self.ask_pair(|pair, node| pair.renews_alone(node, lease)) =>
             {
                 let answer = self.keep_alive(lease);
-                self.reply(&asked, answer);
+                self.cx.reply(&requester, answer);
             }
             Operation::KeepAlive(lease) => match self.renew_before_commit(lease) {
-                Some(answer) => self.reply(&asked, answer),
-                None => self.gather(asked, lease),
+                Some(answer) => self.cx.reply(&requester, answer),
+                None => self.gather(requester, lease),
             },
-            read => self.read(asked, Read::Operation(read)),
+            read => self.read(requester, Read::Operation(read)),
         }
-    }
-
-    pub(super) fn has_state(&self) -> bool {
-        self.raft.is_some() && self.store.applied() > raft::Index(0)
-    }
-
-    /// Whether this node has applied an entry of the present term, and thus all that earlier leaders committed.
-    pub(super) fn is_current(&self) -> bool {
-        self.consensus.applied_term == self.term()
     }
 
     pub(super) fn watch_server(&mut self) -> watches::WatchServer<'_> {
         watches::WatchServer {
-            has_state: self.has_state(),
+            has_state: self.cx.has_state(),
             watches: &mut self.watches,
-            store: &self.store,
-            endpoint: &mut self.endpoint,
-            effects: &mut self.effects,
-            witness: self.witness,
-            now: self.now,
+            store: &self.cx.store,
+            endpoint: &mut self.cx.endpoint,
+            effects: &mut self.cx.effects,
+            witness: self.cx.witness,
+            now: self.cx.now,
         }
     }
 
@@ -144,23 +134,14 @@ impl Replica {
     pub(super) fn propose_write(&mut self, command: raft::Command, bytes: usize) {
         let write = (command.client, command.request);
         self.room.promise(write, bytes);
-        self.consensus.proposals.push(command);
-    }
-
-    /// Proposes a write of the leader's own, and returns its request number.
-    pub(crate) fn propose_own(&mut self, write: Write) -> RequestNumber {
-        self.consensus.last_own = self.consensus.last_own.next();
-        self.consensus
-            .proposals
-            .push(command::own_command(self.consensus.last_own, write));
-        self.consensus.last_own
+        self.cx.consensus.proposals.push(command);
     }
 
     /// The answer to a request that this node does not take.
     fn refused_at_once(&self, operation: &Operation) -> Option<Answer> {
-        if self.role() != Some(Role::Leader) || self.witness {
-            let me = &self.endpoint.name;
-            let leader = self.leader().filter(|leader| leader != me);
+        if self.cx.role() != Some(Role::Leader) || self.cx.witness {
+            let me = &self.cx.endpoint.name;
+            let leader = self.cx.leader().filter(|leader| leader != me);
             return Some(Answer::NotLeader(leader.map(|name| name.to_string())));
         }
         if self.split_brain.is_split() {
@@ -168,7 +149,7 @@ impl Replica {
         }
         // Clients cannot tell two histories of one cluster apart. A node of `elect` is about to join the other one, and
         // its own program's requests have to wait for that.
-        let waits = self.mode.is_elect() && operation.uses_user_keys();
+        let waits = self.cx.mode.is_elect() && operation.uses_user_keys();
         if let Some((leader, _)) = self
             .split_brain
             .senior()
@@ -197,12 +178,12 @@ impl Replica {
         let Operation::Write(write) = operation else {
             return None;
         };
-        if let Some(too_large) = self.too_large_for_older(write) {
+        if let Some(too_large) = self.cx.too_large_for_older(write) {
             return Some(Answer::Refused(too_large.to_string()));
         }
         // A write that an older build cannot apply is not logged while one is online.
-        if write.version() > 1 && self.is_mixed() {
-            let why = self.older_build();
+        if write.version() > 1 && self.cx.is_mixed() {
+            let why = self.cx.older_build();
             let why = why.unwrap_or_else(|| "a node runs an older build".to_owned());
             return Some(Answer::NotYet(why));
         }
@@ -217,8 +198,8 @@ impl Replica {
     }
 
     /// The answer follows once a quorum has confirmed that we lead.
-    fn read(&mut self, asked: Asked, read: Read) {
-        self.serving.unconfirmed_reads.push(asked, read);
+    fn read(&mut self, requester: Requester, read: Read) {
+        self.serving.unconfirmed_reads.push(requester, read);
     }
 
     pub(super) fn answer_write(&mut self, client: ClientId, number: RequestNumber, answer: Answer) {
@@ -226,12 +207,12 @@ impl Replica {
             return self.task_applied(client, number, answer);
         }
         if let Some(origin) = self.serving.waiting.remove(&(client, number)) {
-            let asked = Asked {
+            let requester = Requester {
                 origin,
                 client,
                 number,
             };
-            self.reply(&asked, answer);
+            self.cx.reply(&requester, answer);
         }
     }
 
@@ -239,10 +220,10 @@ impl Replica {
         if self.task_confirmed(id, true) {
             return;
         }
-        for (asked, read) in self.serving.unconfirmed_reads.take(id) {
+        for (requester, read) in self.serving.unconfirmed_reads.take(id) {
             let may_be_large = matches!(&read, Read::Operation(read) if read.has_large_answer());
-            if may_be_large && asked.origin != Origin::Local {
-                self.serving.confirmed_reads.push(asked, read);
+            if may_be_large && requester.origin != Origin::Local {
+                self.serving.confirmed_reads.push(requester, read);
                 continue;
             }
             let gather = match read {
@@ -250,19 +231,19 @@ impl Replica {
                 Read::Operation(_) | Read::Full(_) => None,
             };
             let answer = self.answer_to(read);
-            self.reply_with(&asked, answer, gather);
+            self.cx.reply_with(&requester, answer, gather);
         }
     }
 
     /// The answer to a read that a quorum has confirmed.
     fn answer_to(&mut self, read: Read) -> Answer {
         match read {
-            Read::Operation(Operation::Members) => self.members_answer(),
+            Read::Operation(Operation::Members) => self.cx.members_answer(),
             Read::KeepAlive(lease, _) => self.keep_alive(lease),
             Read::Operation(Operation::Lease(lease)) => {
-                self.lease_clock.status(lease, &self.store, self.now)
+                self.lease_clock.status(lease, &self.cx.store, self.cx.now)
             }
-            Read::Operation(read) => self.store.read(&read),
+            Read::Operation(read) => self.cx.store.read(&read),
             Read::Full(limit) => Answer::Full(limit),
         }
     }
@@ -271,102 +252,46 @@ impl Replica {
         if self.task_confirmed(id, false) {
             return;
         }
-        for (asked, _) in self.serving.unconfirmed_reads.take(id) {
-            let answer = self.refusal(refusal);
-            self.reply(&asked, answer);
+        for (requester, _) in self.serving.unconfirmed_reads.take(id) {
+            let answer = self.cx.refusal(refusal);
+            self.cx.reply(&requester, answer);
         }
-    }
-
-    pub(super) fn refusal(&self, refusal: Refusal) -> Answer {
-        match refusal {
-            Refusal::Busy => Answer::Busy,
-            Refusal::TooLarge { limit } => Answer::TooLarge(limit as u64),
-            Refusal::NotLeader { leader } => {
-                let name = leader.and_then(|key| self.name_of(key));
-                Answer::NotLeader(name.map(|name| name.to_string()))
-            }
-        }
-    }
-
-    pub(super) fn reply(&mut self, asked: &Asked, answer: Answer) {
-        self.reply_with(asked, answer, None);
-    }
-
-    fn reply_with(&mut self, asked: &Asked, answer: Answer, gather: Option<GatherHint>) {
-        let (client, number) = (asked.client, asked.number);
-        let reply = |answer| Reply {
-            gather,
-            ..Reply::new(client, number, answer)
-        };
-        let Origin::Remote(name) = &asked.origin else {
-            return self.on_reply(reply(answer));
-        };
-        let speaks = || self.endpoint.peers.speaks_as(name);
-        let answer = match answer {
-            Answer::SessionForgotten(_) if speaks().is_some_and(|version| version < 2) => {
-                Answer::SessionExpired
-            }
-            answer => answer,
-        };
-        let mut body = Body::Reply(reply(answer));
-        if let Err(too_large) = self.endpoint.reaches(name, &body) {
-            body = Body::Reply(reply(Answer::TooLarge(too_large.max as u64)));
-        }
-        self.endpoint.send(name, &body);
-    }
-
-    pub(super) fn on_reply(&mut self, reply: Reply) {
-        if let Some((token, result)) = self.requests.on_reply(reply, self.now) {
-            if let Ok(Answer::Granted(granted)) = &result {
-                self.split_brain
-                    .on_lease_granted(self.now + Duration::from_millis(granted.ttl_ms));
-            }
-            self.effects.push(Effect::Done { token, result });
-        }
-    }
-
-    fn ask_leader(&mut self, leader: &Name, request: Request) {
-        let (client, number) = (request.client, request.number);
-        let request = Body::Request(request);
-        if let Err(too_large) = self.endpoint.reaches(leader, &request) {
-            if let Some((token, error)) = self.requests.refuse(number, &too_large) {
-                let result = Err(error);
-                self.effects.push(Effect::Done { token, result });
-            }
-            return;
-        }
-        if !self.endpoint.is_too_old(leader, &request) {
-            return self.endpoint.send(leader, &request);
-        }
-        let why = self.older_build();
-        let answer = Answer::NotYet(why.unwrap_or_else(|| older_leader(leader)));
-        self.on_reply(Reply::new(client, number, answer));
     }
 
     pub(super) fn send_requests(&mut self) {
-        let mut ended = self.requests.expire(self.now);
+        let mut ended = self.cx.requests.expire(self.cx.now);
         // Only a leader holds a lease, so no fenced request is ever forwarded.
-        if self.requests.has_fenced() {
-            ended.extend(self.requests.end_fenced(self.held_epoch()));
+        if self.cx.requests.has_fenced() {
+            ended.extend(self.cx.requests.end_fenced(self.held_epoch()));
         }
         for (token, error) in ended {
-            self.effects.push(Effect::Done {
+            self.cx.effects.push(Effect::Done {
                 token,
                 result: Err(error),
             });
         }
-        if let Some(raft) = &self.raft {
-            self.requests.learn(raft.commit_index());
+        if let Some(raft) = &self.cx.raft {
+            self.cx.requests.learn(raft.commit_index());
         }
         // Without a leader no request is sent, so that none is in doubt.
-        let Some(leader) = self.leader() else {
+        let Some(leader) = self.cx.leader() else {
             return;
         };
-        for request in self.requests.due(self.now) {
-            match leader == self.endpoint.name {
+        for request in self.cx.requests.due(self.cx.now) {
+            match leader == self.cx.endpoint.name {
                 true => self.serve(request, Origin::Local),
-                false => self.ask_leader(&leader, request),
+                false => self.cx.ask_leader(&leader, request),
             }
         }
     }
+}
+
+/// The answer that waits until a quorum has confirmed the leader.
+pub(crate) enum Read {
+    /// The result of this operation, from the state as it is by then.
+    Operation(Operation),
+    /// A lease lives on.
+    KeepAlive(LeaseId, Option<GatherHint>),
+    /// The state has no room for a write: it holds so many bytes.
+    Full(u64),
 }

@@ -166,8 +166,8 @@ impl Replica {
             since,
             until,
         } = task;
-        let leads = self.leads() && !self.witness && !self.yields();
-        let is_ours = since >= self.consensus.leads_since && self.now < until;
+        let leads = self.cx.leads() && !self.cx.witness && !self.yields();
+        let is_ours = since >= self.cx.consensus.leads_since && self.cx.now < until;
         if !leads || !is_ours || self.tasks.tasks.len() >= MAX_TASKS {
             return self.task_ended(token, TaskEnd::NotLeader);
         }
@@ -183,7 +183,7 @@ impl Replica {
     }
 
     fn task_ended(&mut self, token: Token, end: TaskEnd) {
-        self.effects.push(Effect::TaskDone { token, end });
+        self.cx.effects.push(Effect::TaskDone { token, end });
     }
 
     fn end_task(&mut self, token: Token, end: TaskEnd) {
@@ -231,10 +231,10 @@ impl Replica {
     /// one. With lease reads a node is confirmed even while its successor waits for the lease.
     fn end_of_unproposed(&self, token: Token) -> TaskEnd {
         let task = self.tasks.tasks.get(&token);
-        let is_same_term = task.is_some_and(|task| task.confirmed_in == Some(self.term()));
-        let raft = self.raft.as_ref();
+        let is_same_term = task.is_some_and(|task| task.confirmed_in == Some(self.cx.term()));
+        let raft = self.cx.raft.as_ref();
         let has_lease_reads = raft.is_some_and(|raft| raft.configuration().settings.lease_reads);
-        match has_lease_reads || !(self.leads() && is_same_term) {
+        match has_lease_reads || !(self.cx.leads() && is_same_term) {
             true => TaskEnd::Unknown,
             false => TaskEnd::Busy,
         }
@@ -245,7 +245,7 @@ impl Replica {
         let Some(token) = self.tasks.confirming.remove(&id) else {
             return false;
         };
-        let term = self.term();
+        let term = self.cx.term();
         let Some(task) = self.tasks.tasks.get_mut(&token) else {
             return true;
         };
@@ -255,16 +255,16 @@ impl Replica {
         }
         let end = match &task.work {
             Work::Confirm => TaskEnd::Confirmed,
-            Work::Range(range) => TaskEnd::Range(self.store.range(range)),
+            Work::Range(range) => TaskEnd::Range(self.cx.store.range(range)),
             Work::Members => TaskEnd::Members {
-                members: self.members(),
+                members: self.cx.members(),
                 term,
-                metric: self.metric,
+                metric: self.cx.metric,
             },
             Work::Write { .. } | Work::Recall { .. } => {
                 task.confirmed_in = Some(term);
                 self.tasks.ready.push_back(token);
-                self.tasks.propose_again(self.now);
+                self.tasks.propose_again(self.cx.now);
                 return true;
             }
         };
@@ -275,12 +275,12 @@ impl Replica {
     /// Proposes the writes that are confirmed, and ends what has had its time.
     pub(crate) fn see_to_tasks(&mut self) {
         self.expire_tasks();
-        if self.tasks.propose_at.is_none_or(|at| self.now < at) {
+        if self.tasks.propose_at.is_none_or(|at| self.cx.now < at) {
             return;
         }
         self.tasks.propose_at = None;
-        let older_build = match self.is_mixed() {
-            true => self.older_build(),
+        let older_build = match self.cx.is_mixed() {
+            true => self.cx.older_build(),
             false => None,
         };
         for token in std::mem::take(&mut self.tasks.ready) {
@@ -296,7 +296,7 @@ impl Replica {
             return;
         };
         // The voters that confirmed us may have elected a successor, which has done other writes since.
-        if !self.leads() || task.confirmed_in != Some(self.term()) {
+        if !self.cx.leads() || task.confirmed_in != Some(self.cx.term()) {
             return self.give_up(token);
         }
         let (key, transaction, write_id) = match &task.work {
@@ -323,7 +323,7 @@ impl Replica {
         let Some(transaction) = transaction else {
             return self.end_task(token, TaskEnd::Busy);
         };
-        if matches!(&task.work, Work::Write { unleased, .. } if self.store.has_leased_key(unleased))
+        if matches!(&task.work, Work::Write { unleased, .. } if self.cx.store.has_leased_key(unleased))
         {
             return self.end_task(token, TaskEnd::Leased);
         }
@@ -332,15 +332,20 @@ impl Replica {
             return self.end_task(token, TaskEnd::Busy);
         }
         let records = write_id.map_or(0, |write_id| write_id.record_keys().count());
-        let is_known_again =
-            records == 0 || self.room.fits_record(&self.store, records * RECORD_BYTES);
-        let bytes = match self.room.fits(&self.store, self.is_current(), None, &write) {
+        let is_known_again = records == 0
+            || self
+                .room
+                .fits_record(&self.cx.store, records * RECORD_BYTES);
+        let bytes = match self
+            .room
+            .fits(&self.cx.store, self.cx.is_current(), None, &write)
+        {
             Fits::Yes(bytes) if is_known_again => bytes,
             Fits::No(limit) => return self.end_task(token, TaskEnd::Full(limit)),
             // Records go after a minute.
             Fits::Yes(_) | Fits::NotYet => {
                 self.tasks.ready.push_back(token);
-                return self.tasks.propose_again(self.now + SOON);
+                return self.tasks.propose_again(self.cx.now + SOON);
             }
         };
         if let (Some(write_id), Write::Transaction(transaction)) = (write_id, &mut write) {
@@ -360,7 +365,7 @@ impl Replica {
         let names = [Some(write_id.name), write_id.other_name]
             .into_iter()
             .flatten();
-        let records = names.filter_map(|name| self.store.pair(&record_key(name)));
+        let records = names.filter_map(|name| self.cx.store.pair(&record_key(name)));
         let record = records.max_by_key(|record| record.modified)?;
         // A record of another write that has the same name says nothing of this one.
         let applied = write_id.recorded(&record.value)?;
@@ -368,7 +373,7 @@ impl Replica {
             applied,
             revision: match applied {
                 true => record.modified,
-                false => self.store.revision(),
+                false => self.cx.store.revision(),
             },
             found: self.without_value(key),
             results: Vec::new(),
@@ -377,18 +382,19 @@ impl Replica {
     }
 
     fn without_value(&self, key: &Bytes) -> RangeReading {
-        self.store
+        self.cx
+            .store
             .range(&RangeRequest::keys(KeyRange::Key(key.clone())))
     }
 
     /// The lease for so many more records; `None`: it is being granted.
     fn lease_for_records(&mut self, more: usize) -> Option<LeaseId> {
-        let (now, since) = (self.now, self.consensus.leads_since);
+        let (now, since) = (self.cx.now, self.cx.consensus.leads_since);
         let records = self.tasks.records.as_mut().filter(|it| it.since >= since);
         if let Some(lease) = records.and_then(|records| records.take(more, now)) {
             return Some(lease);
         }
-        let term = self.term();
+        let term = self.cx.term();
         let mut proposed = self.tasks.proposed.values();
         let is_grant = |p: &Proposed| p.term == term && matches!(p.what, Command::Grant);
         if !proposed.any(is_grant) {
@@ -400,14 +406,16 @@ impl Replica {
 
     /// Proposes a command that makes the state larger by so many bytes at most.
     fn propose_for_tasks(&mut self, what: Command, write: Write, bytes: usize) {
-        let term = self.term();
-        let commit_index = self.raft.as_ref().map(Raft::commit_index);
+        let term = self.cx.term();
+        let commit_index = self.cx.raft.as_ref().map(Raft::commit_index);
         let session = &mut self.tasks.session;
         let client = match session.client {
             Some(client) => client,
             None => {
                 session.begun = session.begun.max(commit_index.unwrap_or_default());
-                *session.client.insert(ClientId(self.endpoint.nonces.draw()))
+                *session
+                    .client
+                    .insert(ClientId(self.cx.endpoint.nonces.draw()))
             }
         };
         session.next = session.next.next();
@@ -424,7 +432,7 @@ impl Replica {
         let Some(Proposed { what, .. }) = self.tasks.proposed.remove(&number) else {
             return;
         };
-        self.tasks.propose_again(self.now);
+        self.tasks.propose_again(self.cx.now);
         let session = &mut self.tasks.session;
         match answer {
             // The command was proposed once, and refused: it is proposed anew, in another session.
@@ -444,7 +452,7 @@ impl Replica {
         let token = match (what, &answer) {
             (Command::Write(token, _), _) => token,
             (Command::Grant, Answer::Granted(grant)) => {
-                self.tasks.records = Some(RecordLease::new(grant.lease, self.now));
+                self.tasks.records = Some(RecordLease::new(grant.lease, self.cx.now));
                 return;
             }
             (Command::Grant, _) => return self.refuse_marked(),
@@ -496,7 +504,7 @@ impl Replica {
             return self.end_task(token, TaskEnd::Refused(why));
         }
         self.not_proposed(what);
-        self.tasks.propose_again(self.now + SOON);
+        self.tasks.propose_again(self.cx.now + SOON);
     }
 
     fn not_proposed(&mut self, what: Command) {
@@ -516,7 +524,7 @@ impl Replica {
     }
 
     fn expire_tasks(&mut self) {
-        let now = self.now;
+        let now = self.cx.now;
         let tasks = self.tasks.tasks.iter();
         let late: Vec<Token> = tasks
             .filter(|(_, task)| task.until <= now)
@@ -548,7 +556,7 @@ impl Replica {
     /// Forgets commands of earlier leaderships that no task waits for. Those of this one stay, since copies
     /// of them may come as long as it lasts.
     fn forget_proposed(&mut self) {
-        let leading = self.leads().then(|| self.term());
+        let leading = self.cx.leads().then(|| self.cx.term());
         let Tasks {
             tasks,
             ready,

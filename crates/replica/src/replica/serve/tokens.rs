@@ -53,59 +53,60 @@ impl Replica {
     /// The floor in the state has to be the newest in the log, since a skip writes it again.
     fn may_skip_revisions(&self) -> bool {
         let (term, index) = self.tokens.skipped;
-        let is_under_way = term == self.term() && index > self.store.applied();
-        self.consensus.applied_term == self.term() && !is_under_way
+        let is_under_way = term == self.cx.term() && index > self.cx.store.applied();
+        self.cx.consensus.applied_term == self.cx.term() && !is_under_way
     }
 
     fn skip_revisions(&mut self) {
-        let (term, revision) = (self.term(), self.store.revision());
+        let (term, revision) = (self.cx.term(), self.cx.store.revision());
         let told = self.split_brain.told_revision();
         let is_due = self.tokens.clocked != term || told > revision;
-        if !is_due || !self.all_speak(Write::RAISE_VERSION) {
+        if !is_due || !self.cx.all_speak(Write::RAISE_VERSION) {
             return;
         }
         self.tokens.clocked = term;
-        let clock = self.wall_clock().filter(|_| self.may_follow_clock());
-        let by_clock = clock.and_then(|clock| self.store.token_at(clock));
+        let clock = self.cx.wall_clock().filter(|_| self.may_follow_clock());
+        let by_clock = clock.and_then(|clock| self.cx.store.token_at(clock));
         let target = match by_clock.map(|token| token.max(revision)) {
             Some(token) if token >= told => token,
             _ if told > revision => told + MARGIN,
             _ => return,
         };
         let clock = by_clock.and(clock);
-        for write in Write::skip_revisions(target, self.store.token_floor(), clock) {
-            self.propose_own(write);
+        for write in Write::skip_revisions(target, self.cx.store.token_floor(), clock) {
+            self.cx.propose_own(write);
         }
         self.tokens.skipped = (term, self.proposed_index());
     }
 
     /// A skip ends the way back to the first two releases, so a cluster that may be of theirs is not tied to the clock.
     fn may_follow_clock(&self) -> bool {
-        let is_new = self.lobby.formation().is_some_and(|formation| {
-            let is_founder = formation.voters.contains_key(&self.endpoint.key);
+        let is_new = self.cx.lobby.formation().is_some_and(|formation| {
+            let is_founder = formation.voters.contains_key(&self.cx.endpoint.key);
             let is_restored = matches!(formation.ancestry(), Ancestry::Restored(_));
-            is_restored || (is_founder && self.duplicates.started_empty)
+            is_restored || (is_founder && self.cx.consensus.started_empty)
         });
-        is_new || self.pair.is_some() || self.store.pair(TOKEN_FLOOR).is_some()
+        is_new || self.pair.is_some() || self.cx.store.pair(TOKEN_FLOOR).is_some()
     }
 
     /// The index that the newest proposal of this step is going to have.
     fn proposed_index(&self) -> Index {
-        let last = self.raft.as_ref().map_or(Index(0), Raft::last_index);
-        last + self.consensus.proposals.len() as u64
+        let last = self.cx.raft.as_ref().map_or(Index(0), Raft::last_index);
+        last + self.cx.consensus.proposals.len() as u64
     }
 
     /// Brings the revision that the broker is told up to date.
     pub(crate) fn note_given_tokens(&mut self) {
-        self.split_brain.on_told(self.store.token_floor(), Term(0));
-        let applied = self.store.applied();
+        self.split_brain
+            .on_told(self.cx.store.token_floor(), Term(0));
+        let applied = self.cx.store.applied();
         if let Some((first, last)) = self.tokens.untold
             && applied >= first
-            && self.now >= self.tokens.tell_at
+            && self.cx.now >= self.tokens.tell_at
         {
             self.tokens.untold = (applied < last).then_some((last, last));
-            self.tokens.tell_at = self.now + TELL_GAP;
-            self.split_brain.on_told(self.store.revision(), Term(0));
+            self.tokens.tell_at = self.cx.now + TELL_GAP;
+            self.split_brain.on_told(self.cx.store.revision(), Term(0));
         }
     }
 }

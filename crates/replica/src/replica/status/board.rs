@@ -5,16 +5,15 @@ use std::time::Duration;
 use bytes::Bytes;
 use protocol::channel::endpoint::{Endpoint, Publish};
 use protocol::channel::link::{Live, Session};
-use protocol::tags::Tags;
-use raft::{Role, Time};
+use raft::Time;
 
+use crate::context::Phase;
 use crate::interface::Effect;
 use crate::presence::window::{MAX_WINDOW, draw_in};
 use crate::presence::{Condition, Status};
-use crate::replica::status::WITNESS;
+use crate::replica::Replica;
 use crate::replica::status::consumers::MissingConsumers;
 use crate::replica::status::hint::LeaderHint;
-use crate::replica::{Phase, Replica};
 
 /// How often a status is published at most.
 const STATUS_GAP: Duration = Duration::from_millis(100);
@@ -28,7 +27,6 @@ const DELIVERY_TIME: Duration = Duration::from_millis(1);
 /// The contents of this node's status, and when it is published.
 #[derive(Default)]
 pub(crate) struct StatusBoard {
-    pub(crate) tags: Tags,
     /// The program's version.
     pub(super) version: String,
     /// The node's brokers, in the order of their links.
@@ -52,9 +50,8 @@ pub(crate) struct StatusBoard {
 }
 
 impl StatusBoard {
-    pub(crate) fn new(tags: Tags, version: String, brokers: Vec<String>) -> StatusBoard {
+    pub(crate) fn new(version: String, brokers: Vec<String>) -> StatusBoard {
         StatusBoard {
-            tags,
             version,
             brokers,
             gap: STATUS_GAP,
@@ -64,65 +61,52 @@ impl StatusBoard {
 }
 
 impl Replica {
-    /// Replaces this node's tags. The next steps publish them.
-    pub(crate) fn set_tags(&mut self, tags: Tags) {
-        self.board.tags = tags;
-    }
-
     /// Spreads out the statuses of a crowd that joins at once. All go to all, and would hold up the leader's heartbeats.
     pub(crate) fn delay_new_role(&mut self) {
-        if let Some(nodes) = self.lobby.crowd_size() {
+        if let Some(nodes) = self.cx.lobby.crowd_size() {
             let window = MAX_WINDOW.min(DELIVERY_TIME * nodes as u32 * nodes as u32);
-            let delay = draw_in(&mut self.endpoint.nonces, window.as_millis() as u32);
-            self.board.role_at = Some(self.now + window / 2 + delay);
+            let delay = draw_in(&mut self.cx.endpoint.nonces, window.as_millis() as u32);
+            self.board.role_at = Some(self.cx.now + window / 2 + delay);
         }
     }
 
     pub(super) fn condition(&self) -> Condition {
-        let role = match self.role() {
-            None => "starting",
-            Some(_) if self.witness => WITNESS,
-            Some(Role::Learner) => "learner",
-            Some(Role::Follower) => "follower",
-            Some(Role::PreCandidate) => "pre-candidate",
-            Some(Role::Candidate) => "candidate",
-            Some(Role::Leader) => "leader",
-        };
         // The founder of a new cluster has to start above the terms that any of its nodes has seen.
-        let term = match self.raft.is_none() && self.mode.is_elect() {
+        let term = match self.cx.raft.is_none() && self.cx.mode.is_elect() {
             true => self.split_brain.told_term(),
-            false => self.term(),
+            false => self.cx.term(),
         };
         Condition {
-            role,
+            role: self.cx.role_name(),
             term: term.0,
-            metric: self.metric,
-            tags: self.board.tags.clone(),
+            metric: self.cx.metric,
+            tags: self.cx.tags.clone(),
             interest: self.interest(),
-            is_ephemeral: self.storage.is_ephemeral(),
+            is_ephemeral: self.cx.storage.is_ephemeral(),
             work: self.preference.published_offers.clone(),
         }
     }
 
     /// The birth of this process's session, as it is now.
     pub(crate) fn birth(&self) -> Bytes {
-        self.birth_in(self.live.any())
+        self.birth_in(self.cx.live.any())
     }
 
     fn birth_in(&self, session: Session) -> Bytes {
-        let Endpoint { ring, .. } = &self.endpoint;
-        let speaker = self.endpoint.speaker(session);
+        let Endpoint { ring, .. } = &self.cx.endpoint;
+        let speaker = self.cx.endpoint.speaker(session);
         Status::online(ring, speaker, self.board.statuses, &self.condition())
     }
 
     pub(crate) fn status_is_due(&self) -> bool {
-        let running = self.phase == Phase::Running && !self.live.is_empty();
+        let running = self.cx.phase == Phase::Running && !self.cx.live.is_empty();
         running && (self.board.is_replaced || self.unborn() || self.status_is_old())
     }
 
     /// A session is up whose birth has yet to be published.
     fn unborn(&self) -> bool {
-        self.live
+        self.cx
+            .live
             .iter()
             .any(|session| !self.board.born.contains(session))
     }
@@ -133,10 +117,10 @@ impl Replica {
         };
         let mut condition = self.condition();
         // Every node hears every status: an election must not make a thousand observers speak at once.
-        if !self.is_voter(self.endpoint.key) {
+        if !self.cx.is_voter(self.cx.endpoint.key) {
             condition.term = published.term;
         }
-        if self.board.role_at > Some(self.now) && !self.is_member(self.endpoint.key) {
+        if self.board.role_at > Some(self.cx.now) && !self.cx.is_member(self.cx.endpoint.key) {
             condition.role = published.role;
         }
         *published != condition
@@ -144,7 +128,7 @@ impl Replica {
 
     /// Another MQTT client replaced our status: put it back, less often each time it happens again.
     pub(crate) fn put_status_back(&mut self) {
-        let quiet = self.now.since(self.board.next_at) > 2 * MAX_STATUS_GAP;
+        let quiet = self.cx.now.since(self.board.next_at) > 2 * MAX_STATUS_GAP;
         self.board.gap = if quiet {
             STATUS_GAP
         } else {
@@ -154,7 +138,7 @@ impl Replica {
     }
 
     pub(crate) fn publish_status(&mut self) {
-        if !self.status_is_due() || self.now < self.board.next_at {
+        if !self.status_is_due() || self.cx.now < self.board.next_at {
             return;
         }
         let gap = if self.board.is_replaced {
@@ -162,20 +146,21 @@ impl Replica {
         } else {
             STATUS_GAP
         };
-        self.board.next_at = self.now + gap;
+        self.board.next_at = self.cx.now + gap;
         let everywhere = std::mem::take(&mut self.board.is_replaced) || self.status_is_old();
         if everywhere {
             self.board.statuses += 1;
             self.board.published = Some(self.condition());
         }
         let due = |session: &Session| everywhere || !self.board.born.contains(*session);
-        let due: Vec<Session> = self.live.iter().filter(due).collect();
+        let due: Vec<Session> = self.cx.live.iter().filter(due).collect();
         for session in due {
             self.board.born.open(session);
             let payload = self.birth_in(session);
-            let Endpoint { name, topics, .. } = &self.endpoint;
+            let Endpoint { name, topics, .. } = &self.cx.endpoint;
             let publish = Publish::retained(topics.status(name), payload);
-            self.effects
+            self.cx
+                .effects
                 .push(Effect::PublishOver(session.link, publish));
         }
     }

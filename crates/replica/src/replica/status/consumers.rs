@@ -32,7 +32,7 @@ pub(crate) struct MissingConsumers {
 impl Replica {
     /// Returns the status of each consumer, or nothing unless this node leads.
     pub fn consumers(&self) -> Vec<ConsumerStatus> {
-        if !self.leads() {
+        if !self.cx.leads() {
             return Vec::new();
         }
         let mut names = self.missing_consumers();
@@ -44,12 +44,12 @@ impl Replica {
     }
 
     pub(super) fn search_missing_consumers(&mut self) {
-        if !self.leads() {
+        if !self.cx.leads() {
             self.board.missing = MissingConsumers::default();
-        } else if self.now >= self.board.missing.next_search {
+        } else if self.cx.now >= self.board.missing.next_search {
             let last = self.missing_consumers();
             self.board.missing = MissingConsumers {
-                next_search: self.now + SEARCH_INTERVAL,
+                next_search: self.cx.now + SEARCH_INTERVAL,
                 lasting: last
                     .intersection(&self.board.missing.last)
                     .cloned()
@@ -65,7 +65,7 @@ impl Replica {
         let stuck = work
             .consumers
             .iter()
-            .filter(|(_, (it, _))| work.is_stuck(it.step, self.now));
+            .filter(|(_, (it, _))| work.is_stuck(it.step, self.cx.now));
         let missing = self
             .board
             .missing
@@ -79,13 +79,15 @@ impl Replica {
     fn missing_consumers(&self) -> BTreeSet<String> {
         let range = KeyRange::Prefix(CONSUMERS.into());
         let recorded = self
+            .cx
             .store
             .pairs_of(&range)
             .filter_map(|(key, _)| str::from_utf8(&key[CONSUMERS.len()..]).ok());
         let offers = self
+            .cx
             .presence
             .active()
-            .filter_map(|node| self.presence.offers(&node.name));
+            .filter_map(|node| self.cx.presence.offers(&node.name));
         recorded
             .chain(offers.flat_map(|it| it.consumers()))
             .filter(|name| {
@@ -105,7 +107,7 @@ impl Replica {
         (status.handled, status.lost) = (progress.handled, progress.lost);
         status.idle_ms = progress
             .handled_at
-            .map(|at| self.now.since(at).as_millis() as u64);
+            .map(|at| self.cx.now.since(at).as_millis() as u64);
         status.problem = problem
             .map(|(text, remedy)| Problem::new(format!("the consumer {name} {text}"), remedy));
         status
@@ -137,7 +139,7 @@ impl Replica {
                 "cannot reach its session",
                 "look for the cause in the logs of the leader and the broker",
             ),
-            Some((it, _)) if self.work().is_stuck(it.step, self.now) => (
+            Some((it, _)) if self.work().is_stuck(it.step, self.cx.now) => (
                 "stuck",
                 "has been stuck in one message for longer than the stall timeout",
                 "see whether the handler waits or keeps failing; the consumer's `timeout` ends a wait, and a longer `stall_timeout` allows it",
@@ -147,12 +149,12 @@ impl Replica {
                 "loses messages in every failover, since the broker queues none while it is disconnected",
                 KEEP_SESSIONS,
             ),
-            Some((it, _)) if self.now < it.loss_shown_until && it.lost == 0 => (
+            Some((it, _)) if self.cx.now < it.loss_shown_until && it.lost == 0 => (
                 "running",
                 "may have lost messages in the last ten minutes, since the broker has lost data",
                 "let the broker save its sessions (Mosquitto: persistence true), and stop it in an orderly way",
             ),
-            Some((it, _)) if self.now < it.loss_shown_until => (
+            Some((it, _)) if self.cx.now < it.loss_shown_until => (
                 "running",
                 "has lost messages in the last ten minutes",
                 "the leaders' logs name the cause, which is usually a full queue (Mosquitto: raise max_queued_messages)",

@@ -8,9 +8,10 @@ use protocol::name::{Metric, Name};
 use protocol::wire::Write;
 use raft::{LeadershipToken, Raft, Role, Term, Time};
 
+use crate::context::Phase;
 use crate::interface::Effect;
 use crate::pair::Pair;
-use crate::replica::{Phase, Replica};
+use crate::replica::Replica;
 
 /// How long the hint still shows keys after the last one is deleted, so that it does not change with every write.
 const KEYS_LINGER: Duration = Duration::from_secs(1);
@@ -47,8 +48,8 @@ pub(crate) struct Hint {
 impl Replica {
     /// Corrects the published start of this node's leadership after the wall clock was stepped.
     pub(crate) fn redate_leadership(&mut self) {
-        if self.board.hint.led_since.0 == self.term() {
-            self.board.hint.led_since.1 = self.seconds(self.consensus.leads_since);
+        if self.board.hint.led_since.0 == self.cx.term() {
+            self.board.hint.led_since.1 = self.cx.unix_seconds(self.cx.consensus.leads_since);
             self.board.hint.published = None;
         }
     }
@@ -58,22 +59,24 @@ impl Replica {
         let record = LeaderRecord::parse(payload);
         let signed = record
             .as_ref()
-            .and_then(|it| it.verify(&self.endpoint.ring, topic));
-        let is_own = record.as_ref().and_then(|it| it.leader.as_ref()) == Some(&self.endpoint.name);
+            .and_then(|it| it.verify(&self.cx.endpoint.ring, topic));
+        let is_own =
+            record.as_ref().and_then(|it| it.leader.as_ref()) == Some(&self.cx.endpoint.name);
         if let Some(pair) = &mut self.pair {
             pair.on_leader_hint(record.as_ref(), signed.is_some());
         }
         if record.is_none() {
             // The operator has given up the nodes that are offline.
-            self.lobby
+            self.cx
+                .lobby
                 .evidence
-                .retain_peers(|peer| self.presence.get(peer).is_some());
+                .retain_peers(|peer| self.cx.presence.get(peer).is_some());
         }
-        self.lobby.evidence.on_hint(topic, record);
+        self.cx.lobby.evidence.on_hint(topic, record);
         if let Some(Signed { term, revision }) = signed {
             // Once a node has known a leader, the term is usually that of its own cluster. But where clusters replace
             // each other, another node's hint may be of a cluster that came and went while this node was cut off.
-            let may_be_foreign = self.mode.is_elect() && (term > self.term() || !is_own);
+            let may_be_foreign = self.cx.mode.is_elect() && (term > self.cx.term() || !is_own);
             let is_from_before = retained && (!self.has_known_leader() || may_be_foreign);
             let term = if is_from_before { term } else { Term(0) };
             self.split_brain.on_told(revision, term);
@@ -83,20 +86,20 @@ impl Replica {
     /// This write is proposed next. The broker learns of a first key before the write can be acknowledged.
     pub(crate) fn announce_keys(&mut self, write: &Write) {
         if write.may_store_user_key() {
-            self.board.hint.shows_keys_until = self.now + KEYS_LINGER;
+            self.board.hint.shows_keys_until = self.cx.now + KEYS_LINGER;
         }
     }
 
     fn hint_shows_keys(&mut self) -> bool {
         if !self.situation().is_free_of_keys() {
-            self.board.hint.shows_keys_until = self.now + KEYS_LINGER;
+            self.board.hint.shows_keys_until = self.cx.now + KEYS_LINGER;
         }
-        self.now < self.board.hint.shows_keys_until
+        self.cx.now < self.board.hint.shows_keys_until
     }
 
     /// The members that hold the state, voters first.
     pub(crate) fn key_holders(&self) -> Vec<Name> {
-        let Some(configuration) = self.raft.as_ref().map(Raft::configuration) else {
+        let Some(configuration) = self.cx.raft.as_ref().map(Raft::configuration) else {
             return Vec::new();
         };
         let learners = configuration
@@ -116,19 +119,19 @@ impl Replica {
     }
 
     pub(crate) fn begin_leadership(&mut self) {
-        let term = self.term();
+        let term = self.cx.term();
         if self.board.hint.led_since.0 == term {
             return;
         }
-        self.consensus.leads_since = self.now;
-        self.board.hint.led_since = (term, self.seconds(self.now));
+        self.cx.consensus.leads_since = self.cx.now;
+        self.board.hint.led_since = (term, self.cx.unix_seconds(self.cx.now));
     }
 
     /// Names the leader to MQTT clients: a hint, which decides no election.
     /// A changed metric goes with the status, and so no more often.
     pub(crate) fn publish_leader(&mut self) {
-        let leads = self.role() == Some(Role::Leader);
-        if !leads || self.phase != Phase::Running || self.live.is_empty() || self.yields() {
+        let leads = self.cx.role() == Some(Role::Leader);
+        if !leads || self.cx.phase != Phase::Running || self.cx.live.is_empty() || self.yields() {
             return;
         }
         // The peer's hint may be the only evidence that it has gone on.
@@ -136,7 +139,7 @@ impl Replica {
             return;
         }
         // This leader is about to skip terms. Until then, the hint may be the only record of the highest one.
-        if self.mode.is_elect() && self.split_brain.told_term() >= self.term() {
+        if self.cx.mode.is_elect() && self.split_brain.told_term() >= self.cx.term() {
             return;
         }
         if let Some(until) = self.board.hint.doubtful_until {
@@ -148,7 +151,7 @@ impl Replica {
         self.note_given_tokens();
         let shows_keys = self.hint_shows_keys();
         // A leader that has had no answer yet may have missed another cluster's hint, and with it the highest term.
-        let is_unheard = self.mode.is_elect() && self.split_brain.passed_heartbeat().is_none();
+        let is_unheard = self.cx.mode.is_elect() && self.split_brain.passed_heartbeat().is_none();
         if is_unheard && !shows_keys {
             return;
         }
@@ -158,15 +161,17 @@ impl Replica {
             .as_ref()
             .map(|condition| condition.metric);
         let has_peer = |raft: &&Raft| raft.configuration().member_count() > 1;
-        let alone = self.raft.as_ref().filter(has_peer);
+        let alone = self.cx.raft.as_ref().filter(has_peer);
         let alone = alone.filter(|_| self.tiebreaker().is_some() && self.situation().votes_alone());
         let hint = Hint {
             keys_on: self
+                .cx
                 .raft
                 .as_ref()
                 .filter(|_| shows_keys)
                 .map(Raft::configuration_index),
-            holders: (shows_keys && self.storage.is_ephemeral()).then(|| self.key_holders().len()),
+            holders: (shows_keys && self.cx.storage.is_ephemeral())
+                .then(|| self.key_holders().len()),
             alone: alone.map(|raft| raft.configuration_index().0),
             unchanged: self
                 .pair
@@ -174,17 +179,17 @@ impl Replica {
                 .flat_map(Pair::unchanged_copies)
                 .cloned()
                 .collect(),
-            term: self.term(),
-            metric: told.unwrap_or(self.metric),
+            term: self.cx.term(),
+            metric: told.unwrap_or(self.cx.metric),
             token: self.lease().map(|lease| lease.epoch.token()),
             revision: self.split_brain.told_revision(),
         };
         if self.board.hint.published.as_ref() == Some(&hint) {
             return;
         }
-        let topic = self.endpoint.topics.leader();
+        let topic = self.cx.endpoint.topics.leader();
         let record = LeaderRecord {
-            leader: Some(self.endpoint.name.clone()),
+            leader: Some(self.cx.endpoint.name.clone()),
             term: Some(hint.term),
             metric: Some(hint.metric.value()),
             since: self.board.hint.led_since.1,
@@ -201,8 +206,9 @@ impl Replica {
             tag: None,
         };
         self.board.hint.published = Some(hint);
-        let payload = record.encode(&self.endpoint.ring, &topic).into();
-        self.effects
+        let payload = record.encode(&self.cx.endpoint.ring, &topic).into();
+        self.cx
+            .effects
             .push(Effect::Publish(Publish::retained(topic, payload)));
     }
 }

@@ -22,7 +22,8 @@ use protocol::topic::Topic;
 use protocol::wire::{Body, Handshake, NodeReport, Path, Paths, name};
 use raft::Time;
 
-use crate::replica::{Phase, Replica};
+use crate::context::Phase;
+use crate::replica::Replica;
 use crate::trouble::Trouble;
 
 /// How long a test runs before a missing message counts as lost, on a fast link.
@@ -100,7 +101,7 @@ impl Replica {
 
     /// The members that look offline only because they use another cluster key.
     pub fn members_with_other_key(&self) -> BTreeSet<String> {
-        let members = self.other_members().map(|(_, member)| member.to_owned());
+        let members = self.cx.other_members().map(|(_, member)| member.to_owned());
         members
             .filter(|member| self.site.other_key.contains_key(member))
             .collect()
@@ -110,10 +111,10 @@ impl Replica {
     pub(crate) fn note_other_key(&mut self, node: &Name, role: Option<String>) {
         let node = node.as_str();
         // Retained statuses come before the log is read. A leader matters under any name.
-        let may_matter = self.raft.is_none() || role.as_deref() == Some("leader");
+        let may_matter = self.cx.raft.is_none() || role.as_deref() == Some("leader");
         let is_wanted = may_matter && self.site.other_key.len() < MAX_OTHER_KEYS
-            || self.other_members().any(|(_, member)| member == node);
-        let is_wanted = is_wanted && node != self.endpoint.name.as_str();
+            || self.cx.other_members().any(|(_, member)| member == node);
+        let is_wanted = is_wanted && node != self.cx.endpoint.name.as_str();
         if let Some(role) = role.filter(|_| is_wanted) {
             self.site
                 .other_key
@@ -123,40 +124,35 @@ impl Replica {
         }
     }
 
-    pub(super) fn other_members(&self) -> impl Iterator<Item = (raft::NodeKey, &str)> {
-        self.raft.iter().flat_map(|raft| {
-            let configuration = raft.configuration();
-            let others = configuration.all_members().filter(|key| *key != raft.me());
-            others.filter_map(|key| Some((key, configuration.name(key)?)))
-        })
-    }
-
     pub(super) fn test_time(&self) -> Duration {
-        self.time_limit(TEST_TIME, 3)
+        self.cx.time_limit(TEST_TIME, 3)
     }
 
     /// Starts a test of the paths, or keeps the present one going.
     pub(crate) fn test_paths(&mut self) {
-        let now = self.now;
+        let now = self.cx.now;
         let running = self.site.test;
         let running = running.filter(|(_, sent_at)| now.since(*sent_at) < 2 * self.test_time());
         if running.is_some_and(|(_, sent_at)| now.since(sent_at) < SEND_GAP)
-            || self.phase != Phase::Running
-            || !self.is_member(self.endpoint.key)
+            || self.cx.phase != Phase::Running
+            || !self.cx.is_member(self.cx.endpoint.key)
         {
             return;
         }
         self.site.test = Some((running.map_or(now, |(began, _)| began), now));
-        let members = self.other_members().filter_map(|(_, member)| name(member));
-        let members = members.filter(|member| *member != self.endpoint.name);
+        let members = self
+            .cx
+            .other_members()
+            .filter_map(|(_, member)| name(member));
+        let members = members.filter(|member| *member != self.cx.endpoint.name);
         let members: BTreeSet<Name> = members.take(MAX_MEMBERS).collect();
         self.site.arrivals.retain(|it, _| members.contains(it));
         let empty = Body::Handshake(Handshake::default());
         if !members.is_empty() {
-            self.endpoint.broadcast_in_lobby(&empty);
+            self.cx.endpoint.broadcast_in_lobby(&empty);
         }
         for member in members {
-            self.endpoint.send_in_lobby(&member, &empty);
+            self.cx.endpoint.send_in_lobby(&member, &empty);
             self.site.arrivals.entry(member).or_default();
         }
         let mut shows_flag = false;
@@ -168,15 +164,21 @@ impl Replica {
 
     /// The result of the test, once every expected message has arrived or the time is over.
     pub(super) fn paths(&self) -> Option<Paths> {
-        if !self.is_member(self.endpoint.key) {
+        if !self.cx.is_member(self.cx.endpoint.key) {
             return Some(Paths::default());
         }
         let (began, _) = self.site.test?;
         let is_recent =
-            |at: &Option<Time>| at.is_some_and(|at| self.now.since(at) < 3 * self.test_time());
+            |at: &Option<Time>| at.is_some_and(|at| self.cx.now.since(at) < 3 * self.test_time());
         let path = |(from, arrivals): (&Name, &Arrivals)| {
             let works = |up: Link| arrivals[up.place()].iter().all(is_recent);
-            let links = || self.live.iter().map(|up| up.link).filter(|up| works(*up));
+            let links = || {
+                self.cx
+                    .live
+                    .iter()
+                    .map(|up| up.link)
+                    .filter(|up| works(*up))
+            };
             Path {
                 from: from.to_string(),
                 brokers: links().filter(|link| !link.is_direct()).count() as u8,
@@ -188,9 +190,10 @@ impl Replica {
             misses_flag: !self.site.flags.iter().all(is_recent),
         };
         let is_complete = |path: &Path| {
-            let mut members = self.other_members();
-            let is_online = members.any(|(key, it)| it == path.from && self.reaches(key, it));
+            let mut members = self.cx.other_members();
+            let is_online = members.any(|(key, it)| it == path.from && self.cx.reaches(key, it));
             let has_direct = self
+                .cx
                 .direct
                 .peers
                 .iter()
@@ -199,11 +202,15 @@ impl Replica {
             !is_online || path.brokers == self.connected_brokers() && path.is_direct >= has_direct
         };
         let is_complete = !paths.misses_flag && paths.peers.iter().all(is_complete);
-        (is_complete || self.now.since(began) >= self.test_time()).then_some(paths)
+        (is_complete || self.cx.now.since(began) >= self.test_time()).then_some(paths)
     }
 
     fn connected_brokers(&self) -> u8 {
-        self.live.iter().filter(|up| !up.link.is_direct()).count() as u8
+        self.cx
+            .live
+            .iter()
+            .filter(|up| !up.link.is_direct())
+            .count() as u8
     }
 
     pub(super) fn report(&self) -> NodeReport {

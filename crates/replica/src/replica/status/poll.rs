@@ -8,7 +8,8 @@ use protocol::name::Name;
 use protocol::wire::{Body, ConsumerStatus, NodeFacts, Paths, Problem};
 use raft::Time;
 
-use crate::replica::{Phase, Replica};
+use crate::context::Phase;
+use crate::replica::Replica;
 
 /// How long the answers of a poll are used without asking again.
 const FRESH: Duration = Duration::from_secs(1);
@@ -32,7 +33,7 @@ pub(crate) struct Poll {
 impl Replica {
     /// Starts a poll, unless one is running or has just ended.
     pub(crate) fn poll_nodes(&mut self) {
-        let now = self.now;
+        let now = self.cx.now;
         if self.poll.ended_at.is_none_or(|at| now.since(at) >= FRESH) {
             self.poll.running.get_or_insert((now, now));
         }
@@ -61,7 +62,7 @@ impl Replica {
     /// The consumers, as the leader has last reported them.
     pub fn polled_consumers(&self) -> Vec<ConsumerStatus> {
         match &self.poll.consumers {
-            Some((from, consumers)) if self.leader().as_ref() == Some(from) => consumers.clone(),
+            Some((from, consumers)) if self.cx.leader().as_ref() == Some(from) => consumers.clone(),
             _ => self.consumers(),
         }
     }
@@ -85,13 +86,13 @@ impl Replica {
     ) {
         // Roll calls bring statuses too.
         let is_wanted = self.poll.running.is_some() || self.poll.ended_at.is_some();
-        let has_room = self.poll.answers.len() < MAX_ANSWERS || self.is_member(facts.status.key);
-        let is_other = facts.status.node == from.as_str() && from != self.endpoint.name;
+        let has_room = self.poll.answers.len() < MAX_ANSWERS || self.cx.is_member(facts.status.key);
+        let is_other = facts.status.node == from.as_str() && from != self.cx.endpoint.name;
         if is_wanted && has_room && is_other {
             if facts.status.leader.as_deref() == Some(from.as_str()) {
                 self.poll.consumers = Some((from.clone(), consumers));
             }
-            self.poll.answers.insert(from, (self.now, facts));
+            self.poll.answers.insert(from, (self.cx.now, facts));
         }
     }
 
@@ -115,15 +116,16 @@ impl Replica {
         let is_complete = has_asked
             && self.paths().is_some()
             && self
+                .cx
                 .other_members()
-                .all(|(key, member)| is_done(member) || !self.reaches(key, member));
-        let can_ask = self.phase == Phase::Running && !self.live.is_empty();
-        if is_complete || !can_ask || self.now.since(began) >= 2 * self.test_time() {
+                .all(|(key, member)| is_done(member) || !self.cx.reaches(key, member));
+        let can_ask = self.cx.phase == Phase::Running && !self.cx.live.is_empty();
+        if is_complete || !can_ask || self.cx.now.since(began) >= 2 * self.test_time() {
             return self.end_poll(began);
         }
-        if self.now >= ask_at {
-            self.poll.running = Some((began, self.now + self.test_time() / 8));
-            self.endpoint.broadcast_in_lobby(&Body::StatusRequest);
+        if self.cx.now >= ask_at {
+            self.poll.running = Some((began, self.cx.now + self.test_time() / 8));
+            self.cx.endpoint.broadcast_in_lobby(&Body::StatusRequest);
             self.test_paths();
         }
     }
@@ -133,11 +135,11 @@ impl Replica {
         let mut answers = std::mem::take(&mut self.poll.answers);
         // A poll does not wait for nodes that are no members, so their answers may be one poll old.
         answers.retain(|node, (at, facts)| {
-            online.contains(node) && (*at >= began || !self.is_member(facts.status.key))
+            online.contains(node) && (*at >= began || !self.cx.is_member(facts.status.key))
         });
         self.poll = Poll {
             running: None,
-            ended_at: Some(self.now),
+            ended_at: Some(self.cx.now),
             answers,
             own_paths: self.paths(),
             consumers: self.poll.consumers.take(),

@@ -39,7 +39,7 @@ impl Replica {
         for prefix in QUEUES {
             let mut last: &[u8] = &[];
             let entries = KeyRange::Prefix(Bytes::from_static(prefix));
-            for (key, _) in self.store.pairs_of(&entries) {
+            for (key, _) in self.cx.store.pairs_of(&entries) {
                 lock_entries += 1;
                 // A name holds no slash.
                 let end = key.iter().rposition(|byte| *byte == b'/').unwrap_or(0);
@@ -50,10 +50,10 @@ impl Replica {
             }
         }
         Sizes {
-            state_bytes: self.store.bytes(),
-            max_state_bytes: self.store.bounds().user_bytes(),
-            revision: self.store.revision(),
-            leases: self.store.leases().len(),
+            state_bytes: self.cx.store.bytes(),
+            max_state_bytes: self.cx.store.bounds().user_bytes(),
+            revision: self.cx.store.revision(),
+            leases: self.cx.store.leases().len(),
             locks,
             lock_entries,
             watches: self.watches.len(),

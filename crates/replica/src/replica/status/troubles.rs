@@ -6,9 +6,10 @@ use std::mem::discriminant;
 
 use protocol::channel::link::Link;
 
+use crate::context::Phase;
 use crate::interface::Event;
 use crate::pair::Pair;
-use crate::replica::{Phase, Replica};
+use crate::replica::Replica;
 use crate::trouble::Trouble;
 use crate::work::Availability;
 
@@ -41,7 +42,7 @@ impl Replica {
 
     /// The troubles whose start and end are events. This allocates nothing while there are none.
     fn logged_troubles(&self) -> Vec<Trouble> {
-        let for_library = |outage: Trouble| match self.mode.is_elect()
+        let for_library = |outage: Trouble| match self.cx.mode.is_elect()
             && outage.is_outage()
             && self.situation().cluster_has_keys()
         {
@@ -51,7 +52,7 @@ impl Replica {
         let troubles = self.outage().map(for_library).into_iter();
         troubles
             .chain(self.backing.census.as_ref().and_then(|it| it.trouble()))
-            .chain(self.lobby.standing_trouble().cloned())
+            .chain(self.cx.lobby.standing_trouble().cloned())
             .chain(self.conflict_troubles())
             .chain(self.cancelled_work())
             .chain(self.consumer_troubles())
@@ -66,32 +67,43 @@ impl Replica {
     pub(crate) fn report_troubles(&mut self) {
         self.search_missing_consumers();
         let present = self.logged_troubles();
-        if present == self.reported_troubles || self.phase == Phase::Stopped {
+        if present == self.reported_troubles || self.cx.phase == Phase::Stopped {
             return;
         }
         let before = std::mem::replace(&mut self.reported_troubles, present.clone());
         for old in &before {
             if !present.iter().any(|new| continues(old, new)) {
-                self.event(Event::TroubleEnded(old.clone()));
+                self.cx.event(Event::TroubleEnded(old.clone()));
             }
         }
         for new in present {
             if !before.iter().any(|old| covers(old, &new)) {
-                self.event(Event::Trouble(new));
+                self.cx.event(Event::Trouble(new));
             }
         }
     }
 
     /// The brokers without a session. A node that is cut off altogether has nobody to tell.
     fn lost_brokers(&self) -> Vec<Trouble> {
-        let is_up = |place| self.live.iter().any(|up| Some(up.link) == Link::new(place));
+        let is_up = |place| {
+            self.cx
+                .live
+                .iter()
+                .any(|up| Some(up.link) == Link::new(place))
+        };
         let brokers = self.board.brokers.iter().enumerate();
         let mut lost: Vec<_> = brokers.filter(|(place, _)| !is_up(*place)).collect();
         // Nodes may list them in different orders, and a status shows equal words once.
         lost.sort_by_key(|(_, url)| *url);
-        lost.retain(|_| !self.live.is_empty() || self.direct.peers.is_some() || self.is_in_pair());
+        lost.retain(|_| {
+            !self.cx.live.is_empty() || self.cx.direct.peers.is_some() || self.is_in_pair()
+        });
         let all = self.board.brokers.len();
-        let has_partner = self.raft.as_ref().is_some_and(|it| it.partner().is_some());
+        let has_partner = self
+            .cx
+            .raft
+            .as_ref()
+            .is_some_and(|it| it.partner().is_some());
         let trouble = |(place, url): &(usize, &String)| Trouble::NoBroker {
             url: (*url).clone(),
             cause: self.site.refusals.get(*place).cloned().flatten(),

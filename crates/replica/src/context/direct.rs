@@ -10,28 +10,28 @@ use protocol::channel::endpoint::Announced;
 use protocol::channel::link::Link;
 use protocol::wire::Neighbour;
 
-use crate::replica::Replica;
+use crate::context::Context;
 
 /// How many other nodes a handshake names, and how many addresses of each: it has to fit the smallest packet.
 const MAX_NEIGHBOURS: usize = 8;
 const NEIGHBOUR_ADDRESSES: usize = 4;
 
 /// What a node knows of its direct paths.
-pub(super) struct DirectPaths {
+pub(crate) struct DirectPaths {
     has_broker: bool,
     /// The nodes that it is connected with; `None` for a node without direct paths.
-    pub(super) peers: Option<Vec<String>>,
+    pub(crate) peers: Option<Vec<String>>,
 }
 
 impl DirectPaths {
-    pub(super) fn new(has_broker: bool) -> DirectPaths {
+    pub(crate) fn new(has_broker: bool) -> DirectPaths {
         let peers = None;
         DirectPaths { has_broker, peers }
     }
 }
 
-impl Replica {
-    pub(super) fn set_direct_addresses(&mut self, addresses: Vec<String>) {
+impl Context {
+    pub(crate) fn set_direct_addresses(&mut self, addresses: Vec<String>) {
         self.endpoint.has_several = true;
         self.direct.peers.get_or_insert_default();
         if self.endpoint.addresses.as_ref() != Some(&addresses) {
@@ -40,7 +40,7 @@ impl Replica {
         }
     }
 
-    pub(super) fn set_direct_neighbours(&mut self, nodes: impl Iterator<Item = Announced>) {
+    pub(crate) fn set_direct_neighbours(&mut self, nodes: impl Iterator<Item = Announced>) {
         let neighbour = |Announced {
                              node,
                              key,
@@ -60,16 +60,6 @@ impl Replica {
         if std::mem::replace(&mut self.endpoint.neighbours, nodes) != self.endpoint.neighbours {
             self.announce_addresses();
         }
-    }
-
-    /// The addresses that other nodes have announced since the last call, if this node has any itself.
-    pub fn take_announced(&mut self) -> Vec<Announced> {
-        self.endpoint.take_announced()
-    }
-
-    /// Whether the cluster has a member with this node id; `None` while this node is in no cluster.
-    pub fn has_member(&self, key: raft::NodeKey) -> Option<bool> {
-        self.raft.is_some().then(|| self.is_member(key))
     }
 
     pub(crate) fn announce_addresses(&mut self) {

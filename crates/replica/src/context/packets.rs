@@ -1,8 +1,7 @@
-//! How large messages may be, by what the brokers take that members are connected to.
+//! Limits messages to the largest packet that every member's broker accepts.
 //!
-//! Each process tells those it speaks with what its own brokers take (`endpoint.rs`). A leader cuts
-//! appends and snapshots to what reaches every member, so that ordinary traffic needs no parts and is
-//! understood by older builds; a single entry that is larger goes in parts (`parts.rs`).
+//! Each process announces its own limit in handshakes. A leader cuts appends and snapshots to the smallest one, because
+//! older builds cannot reassemble a split frame. Only a single entry that is larger is split.
 
 use protocol::channel::endpoint::TooLarge;
 use protocol::channel::parts::{ANY_PACKET, body_room};
@@ -10,16 +9,15 @@ use protocol::name::MAX_NAME;
 use protocol::wire::{Write, to_vec};
 use raft::NodeKey;
 
-use crate::replica::Replica;
+use crate::context::Context;
 
-/// The bytes of a consensus message beside entries or a snapshot's data and configuration: numbers of at
-/// most nine bytes each.
+/// An upper bound on the bytes of a Raft message, without its entries, snapshot data and configuration.
 const MESSAGE_HEAD: usize = 160;
 
 /// The bytes of each member in the configuration that a snapshot begins with.
 const MEMBER: usize = 24 + MAX_NAME;
 
-impl Replica {
+impl Context {
     pub(crate) fn update_limits(&mut self) {
         self.outdated.limits |= self.endpoint.heard_takes() || self.outdated.versions;
         let Some(raft) = self.raft.as_mut().filter(|_| self.outdated.limits) else {
@@ -35,12 +33,11 @@ impl Replica {
         let topic = self.endpoint.topics.root().len() + "/rpc//".len() + 2 * MAX_NAME;
         let members = raft.configuration().member_count();
         let room = body_room(packet, topic).saturating_sub(MESSAGE_HEAD);
-        // Many long names leave little; what does not fit then goes in parts.
+        // With many members, a snapshot chunk may exceed a packet, and is then split.
         raft.set_message_room(room.saturating_sub(members * MEMBER).max(room / 2));
     }
 
-    /// Why a write is not logged now: a member that is there runs an older build, which takes no parts,
-    /// and the write is larger than a packet to it.
+    /// Refuses a write that would have to be split while a member with an older build is online.
     pub(crate) fn too_large_for_older(&self, write: &Write) -> Option<TooLarge> {
         let packet = self.endpoint.packet_to_all();
         if packet >= ANY_PACKET {
@@ -54,7 +51,7 @@ impl Replica {
         }
         let members = raft.configuration().all_members();
         let is_older = |key: &NodeKey| self.endpoint.peers.takes(*key) == Some(None);
-        let mut older = members.filter(|key| is_older(key) && self.is_there(*key));
+        let mut older = members.filter(|key| is_older(key) && self.is_responsive(*key));
         let receiver = older.find_map(|key| self.name_of(key))?;
         Some(TooLarge {
             size,

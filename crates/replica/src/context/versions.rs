@@ -1,18 +1,17 @@
-//! The members' frame versions, and the operations that wait until all speak the newest.
+//! Tracks the members' frame versions during a rolling upgrade.
 //!
-//! A cluster is upgraded node by node. As long as a member that is there runs an older build, nothing
-//! is begun that it would not understand: no change of members or settings, and no transfer of the
-//! lead. A member that is offline holds up nothing: it may never come back, and if it comes back with its old
-//! build, it refuses what it cannot read and says so.
+//! While an online member runs an older build, the leader starts nothing that the member would not understand: no change
+//! of members or settings, and no transfer. An offline member blocks nothing, since it may never return. If it returns
+//! with its old build, it rejects the frames that it cannot read, and logs that.
 
 use protocol::channel::frame::{OLDEST, USUAL};
 use protocol::wire::{payload_version, snapshot_version};
 use raft::{Durable, NodeKey};
 
-use crate::replica::Replica;
+use crate::context::Context;
 
-impl Replica {
-    /// Why what frame version 1 lacks cannot be used now.
+impl Context {
+    /// Explains why features beyond frame version 1 cannot be used now. Returns `None` if they can.
     pub(crate) fn older_build(&self) -> Option<String> {
         if self.endpoint.speaks() < USUAL {
             let me = &self.endpoint.name;
@@ -24,23 +23,22 @@ impl Replica {
         others.into_iter().find_map(|key| self.older_build_of(key))
     }
 
-    /// Why this one node keeps newer frames from being used.
-    pub(super) fn older_build_of(&self, key: NodeKey) -> Option<String> {
+    /// The same for one member.
+    pub(crate) fn older_build_of(&self, key: NodeKey) -> Option<String> {
         let speaks = self.endpoint.peers.speaks(key);
-        if speaks >= Some(USUAL) || !self.is_there(key) {
+        if speaks >= Some(USUAL) || !self.is_responsive(key) {
             return None;
         }
-        let name = self.called(key);
+        let name = self.display_name(key);
         match speaks {
             Some(_) => Some(format!("{name} runs an older build: upgrade it first")),
             None => Some(format!("{name} has not said yet which build it runs")),
         }
     }
 
-    /// Whether a member that is online would not understand all that this node can log. Asked for each write,
-    /// so the members are looked at only if an older build was found when their versions last changed.
+    /// Whether an online member runs an older build. This is cheap in the usual case, because every write asks.
     pub(crate) fn is_mixed(&self) -> bool {
-        self.membership.mixed && self.older_build().is_some()
+        self.may_be_mixed && self.older_build().is_some()
     }
 
     /// Whether this node and all members that are online speak this frame version.
@@ -48,13 +46,16 @@ impl Replica {
         let Some(raft) = &self.raft else { return false };
         let is_behind = |key: NodeKey| {
             let speaks = self.endpoint.peers.speaks(key);
-            key != raft.me() && speaks.is_none_or(|speaks| speaks < version) && self.is_there(key)
+            key != raft.me()
+                && speaks.is_none_or(|speaks| speaks < version)
+                && self.is_responsive(key)
         };
         let mut members = raft.configuration().all_members();
         self.endpoint.speaks() >= version && !members.any(is_behind)
     }
 
-    pub(super) fn is_there(&self, key: NodeKey) -> bool {
+    /// Whether a member answers this leader, or has sent this node a message.
+    pub(super) fn is_responsive(&self, key: NodeKey) -> bool {
         let follower = self.raft.as_ref().and_then(|raft| raft.follower(key));
         let name = self
             .raft
@@ -77,15 +78,15 @@ impl Replica {
             .chain(peers.all_speak());
         let lowest = spoken.min().unwrap_or(USUAL);
         self.endpoint.set_broadcast_version(lowest);
-        self.membership.mixed = self.older_build().is_some();
+        self.may_be_mixed = self.older_build().is_some();
     }
+}
 
-    /// Whether the disk holds data that needs a newer frame version than `newest`.
-    pub(crate) fn beyond(durable: &Durable, newest: u8) -> bool {
-        let snapshot = durable.snapshot.iter();
-        let snapshot = snapshot.map(|snapshot| snapshot_version(&snapshot.meta));
-        let entries = durable.entries.iter();
-        let entries = entries.map(|entry| payload_version(&entry.payload));
-        snapshot.chain(entries).any(|version| version > newest)
-    }
+/// Whether the disk holds data that needs a newer frame version than `newest`.
+pub(crate) fn needs_newer_version(durable: &Durable, newest: u8) -> bool {
+    let snapshot = durable.snapshot.iter();
+    let snapshot = snapshot.map(|snapshot| snapshot_version(&snapshot.meta));
+    let entries = durable.entries.iter();
+    let entries = entries.map(|entry| payload_version(&entry.payload));
+    snapshot.chain(entries).any(|version| version > newest)
 }

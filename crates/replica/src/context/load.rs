@@ -7,26 +7,26 @@ use std::time::Duration;
 use protocol::name::Name;
 use protocol::topic::Topic;
 
+use crate::context::{Context, Phase};
 use crate::presence::Standing;
-use crate::replica::{Phase, Replica};
 
 /// The part of the election timeout that a pause between two reads may take.
 const MAX_PAUSE_SHARE: u32 = 4;
 
-impl Replica {
+impl Context {
     /// Whether a whole site is connecting, and no other node waits for this one. A new session would only add to the load.
-    pub fn expects_slow_broker(&self) -> bool {
+    pub(crate) fn expects_slow_broker(&self) -> bool {
         self.presence.rush.causes_load(self.now) && !self.is_member(self.endpoint.key)
     }
 
-    /// How long messages may wait to be read together. Waking up for each one costs more than handling it.
-    pub fn read_pause(&self) -> Duration {
+    /// How long messages may wait to be read together. `is_probing` means that a round trip is being measured.
+    pub(crate) fn read_pause(&self, is_probing: bool) -> Duration {
         let longest = self.options.election_timeout / MAX_PAUSE_SHARE;
         if !self.is_bystander() || self.requests.expiry().is_some() && self.is_led() {
             Duration::ZERO
         } else if self.now < self.presence.rush.ends_at {
             longest
-        } else if self.name_probe.is_under_way() {
+        } else if is_probing {
             Duration::ZERO
         } else {
             longest.min(2 * self.presence.broadcast_time())
@@ -35,7 +35,7 @@ impl Replica {
 
     /// Has a voter make its handshakes with the other voters before an election needs them. In a small site, all nodes
     /// have greeted each other at their start.
-    pub(super) fn greet_voters(&mut self) {
+    pub(crate) fn greet_voters(&mut self) {
         if self.presence.broadcast_time().is_zero() || !self.is_voter(self.endpoint.key) {
             return;
         }
@@ -53,8 +53,8 @@ impl Replica {
             && !self.is_member(self.endpoint.key)
     }
 
-    /// Tells the endpoint which handshakes the next frame, on this topic, is worth.
-    pub(super) fn limit_handshakes(&mut self, topic: &Topic) {
+    /// Tells the endpoint whether the next frame, on this topic, justifies a handshake.
+    pub(crate) fn limit_handshakes(&mut self, topic: &Topic) {
         if let Topic::Broadcast { from } = topic {
             let is_probing = self.phase != Phase::Running;
             self.endpoint.defers_hellos = self.lobby.ignores_hello(from, is_probing, self.now);

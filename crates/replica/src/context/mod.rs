@@ -1,0 +1,254 @@
+//! The state that all parts of a node share, and the questions that they ask of it.
+//!
+//! A part gets a [`Context`] as an argument. It may read Raft and call its setters, but never steps it, because a step
+//! can call back into any other part. It returns the input instead, and `replica/consensus.rs` passes that on.
+
+mod cluster;
+mod direct;
+mod load;
+mod packets;
+mod replies;
+mod time;
+mod versions;
+
+use std::time::Duration;
+
+use protocol::channel::endpoint::Endpoint;
+use protocol::channel::keys::{Incarnation, Nonces};
+use protocol::channel::link::Live;
+use protocol::name::Metric;
+use protocol::state::store::Store;
+use protocol::tags::Tags;
+use protocol::topic::Topics;
+use protocol::wire::{Holds, Write, command, from_slice};
+use raft::{ClientId, Durable, NodeKey, Raft, RequestNumber, Settings, Time};
+
+use crate::client::requests::Requests;
+use crate::failover::Failover;
+use crate::formation::Lobby;
+use crate::interface::{Config, Effect, Event, StartError, Storage};
+use crate::mode::Mode;
+use crate::presence::Presence;
+use direct::DirectPaths;
+
+pub(crate) use cluster::{VOTER_ROLES, WITNESS};
+pub(crate) use replies::{Origin, Requester};
+
+/// The state that most rules of a node need.
+pub(crate) struct Context {
+    pub(crate) mode: Mode,
+    pub(crate) storage: Storage,
+    /// The node stores the log for others, and applies nothing.
+    pub(crate) witness: bool,
+    pub(crate) options: raft::Options,
+    pub(crate) phase: Phase,
+    /// The metric that other nodes see, which is a reserved one while this node is unfit to lead.
+    pub(crate) metric: Metric,
+    pub(crate) tags: Tags,
+
+    pub(crate) now: Time,
+    /// The wall clock when `now` was zero, in microseconds since the Unix epoch.
+    wall_clock_offset: Option<i128>,
+
+    pub(crate) endpoint: Endpoint,
+    /// The sessions that are up, with brokers or over direct paths.
+    pub(crate) live: Live,
+    pub(crate) direct: DirectPaths,
+    /// The last measured round trip to the broker.
+    pub(crate) broker_round_trip: Duration,
+    pub(crate) lobby: Lobby,
+    pub(crate) presence: Presence,
+    /// A member ran an older build when the members' versions last changed.
+    pub(crate) may_be_mixed: bool,
+
+    /// `None` until the node belongs to a cluster.
+    pub(crate) raft: Option<Raft>,
+    pub(crate) consensus: ConsensusState,
+    pub(crate) store: Store,
+    /// The requests of callers in this process.
+    pub(crate) requests: Requests,
+    /// The end of the last lease that was granted to one of those callers.
+    pub(crate) leased_until: Time,
+
+    pub(crate) outdated: Outdated,
+    /// The effects of the current step.
+    pub(crate) effects: Vec<Effect>,
+}
+
+/// How far a node has come in its life.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Phase {
+    /// It has no session yet.
+    Waiting,
+    /// It checks that no other process has its name.
+    Probing {
+        since: Time,
+        until: Time,
+    },
+    Running,
+    Stopped,
+}
+
+/// The derived values that must be recomputed at the end of the step.
+pub(crate) struct Outdated {
+    /// This node's place among the candidates.
+    pub(crate) rank: bool,
+    /// The voters that an observer can fetch from.
+    pub(crate) sources: bool,
+    /// The frame version of broadcasts.
+    pub(crate) versions: bool,
+    /// The largest size of a message.
+    pub(crate) limits: bool,
+}
+
+/// This node's bookkeeping around consensus.
+#[derive(Default)]
+pub(crate) struct ConsensusState {
+    /// The contents of the disk, until consensus starts.
+    pub(crate) durable: Option<Durable>,
+    /// The formation record that is being written.
+    pub(crate) saving: Option<Holds>,
+    /// Whether the log was empty when consensus started.
+    pub(crate) started_empty: bool,
+    pub(crate) last_leader: Option<NodeKey>,
+    /// The term of the last entry that was applied.
+    pub(crate) applied_term: raft::Term,
+    /// When this node last became leader.
+    pub(crate) leads_since: raft::Time,
+    /// Whether consensus has seen this step's time.
+    pub(crate) ticked: bool,
+    /// The commands that are proposed at the end of this step.
+    pub(crate) proposals: Vec<raft::Command>,
+    /// The number of the last command that this node proposed on its own behalf.
+    last_own: RequestNumber,
+}
+
+impl Context {
+    /// Takes the arguments of `Replica::new`, and fails for the same reasons.
+    pub(crate) fn new(
+        config: &Config,
+        formation: Option<&[u8]>,
+        durable: Durable,
+        seed: [u8; 32],
+        now: Time,
+    ) -> Result<Context, StartError> {
+        let topics = Topics::new(&config.prefix, &config.cluster)?;
+        let holds = read_formation(config, formation, &durable)?;
+        let Config {
+            key,
+            mode,
+            witness,
+            failover,
+            raft: options,
+            ..
+        } = *config;
+
+        let mut nonces = Nonces::new(&seed);
+        let mut incarnation = [0; 16];
+        incarnation[..8].copy_from_slice(&nonces.draw().to_be_bytes());
+        incarnation[8..].copy_from_slice(&nonces.draw().to_be_bytes());
+        let client = ClientId(nonces.draw());
+        let incarnation = Incarnation(incarnation);
+        let (name, ring) = (config.name.clone(), config.ring.clone());
+        let mut endpoint = Endpoint::new(name.clone(), key, incarnation, topics, ring, nonces)
+            .speaking(config.frame_version)
+            .asking_for_lease(failover.map(Failover::lease));
+        endpoint.tiebreaker = config.effective_tiebreaker().map(|kind| kind as u8);
+        endpoint.has_several = config.has_local_clients;
+
+        // A pre-vote after a will delays writes by a round trip, which only a plain node with the default lease notices.
+        let is_patient = options.election_timeout > raft::Options::default().election_timeout;
+        Ok(Context {
+            mode,
+            storage: config.storage,
+            witness,
+            options: raft::Options {
+                // Programs for 1.2.1 may each set another timeout.
+                covers_lease: mode.is_elect() || options.covers_lease,
+                rides_out_outages: mode.is_elect() || failover.is_some() || is_patient,
+                // Any other node would have to listen for the longest lease before it leads.
+                reconnect_wait: u32::from(mode.is_elect()) * Settings::default().lease(),
+                ..options
+            },
+            phase: Phase::Waiting,
+            metric: config.metric,
+            tags: config.tags.clone(),
+            now,
+            wall_clock_offset: None,
+            endpoint,
+            live: Live::default(),
+            direct: DirectPaths::new(config.has_broker),
+            broker_round_trip: Duration::ZERO,
+            lobby: Lobby::new(
+                name,
+                key,
+                config.plan.clone(),
+                config.settings,
+                witness,
+                holds,
+            )
+            .refounding(mode.is_elect()),
+            presence: Presence::default(),
+            may_be_mixed: true,
+            raft: None,
+            consensus: ConsensusState {
+                durable: Some(durable),
+                ..ConsensusState::default()
+            },
+            store: Store::default().bounded(config.bounds),
+            requests: Requests::new(client),
+            leased_until: Time(0),
+            outdated: Outdated {
+                rank: true,
+                sources: true,
+                versions: true,
+                limits: true,
+            },
+            effects: Vec::new(),
+        })
+    }
+
+    pub(crate) fn event(&mut self, event: Event) {
+        self.effects.push(Effect::Event(event));
+    }
+
+    pub(crate) fn flush_publishes(&mut self) {
+        for publish in self.endpoint.take_out() {
+            self.effects.push(Effect::Publish(publish));
+        }
+    }
+
+    /// Proposes a write of the leader's own, and returns its request number.
+    pub(crate) fn propose_own(&mut self, write: Write) -> RequestNumber {
+        self.consensus.last_own = self.consensus.last_own.next();
+        self.consensus
+            .proposals
+            .push(command::own_command(self.consensus.last_own, write));
+        self.consensus.last_own
+    }
+}
+
+/// Reads the formation record, and checks that the disk fits the configuration.
+fn read_formation(
+    config: &Config,
+    record: Option<&[u8]>,
+    durable: &Durable,
+) -> Result<Holds, StartError> {
+    let holds = match record {
+        Some(record) => from_slice(record).map_err(|e| StartError::Formation(e.to_string()))?,
+        None => Holds::Nothing,
+    };
+    if *durable != Durable::default() && !matches!(holds, Holds::Formed(_)) {
+        return Err(StartError::Unfinished);
+    }
+    if let Holds::Accepted(record) = &holds
+        && record.voters.contains_key(&config.key)
+        && record.witnesses.contains(&config.key) != config.witness
+    {
+        return Err(StartError::Witness);
+    }
+    if versions::needs_newer_version(durable, config.frame_version) {
+        return Err(StartError::FrameVersion(config.frame_version));
+    }
+    Ok(holds)
+}

@@ -1,0 +1,153 @@
+//! The questions that a runtime asks of a node between steps.
+
+use std::time::Duration;
+
+use protocol::channel::endpoint::Announced;
+use protocol::channel::keys::{Incarnation, KeyRing};
+use protocol::name::{Metric, Name};
+use protocol::state::store::Store;
+use protocol::wire::{Gatherings, Members};
+use raft::{Raft, Role, Term};
+
+use crate::context::Phase;
+use crate::interface::Storage;
+use crate::replica::Replica;
+
+impl Replica {
+    /// The node's name.
+    pub fn name(&self) -> &Name {
+        &self.cx.endpoint.name
+    }
+
+    /// Whether these are the cluster keys that the node has.
+    pub fn has_keys(&self, ring: &KeyRing) -> bool {
+        self.cx.endpoint.ring.is_same(ring)
+    }
+
+    /// Whether the node was started as a witness: it holds the log for others and no state.
+    pub fn is_witness(&self) -> bool {
+        self.cx.witness
+    }
+
+    /// The node's own metric, also while it has stepped down.
+    pub fn metric(&self) -> Metric {
+        self.preference.metric
+    }
+
+    /// The leader's metric, as it last said.
+    pub fn leader_metric(&self) -> Option<Metric> {
+        let leader = self.cx.leader()?;
+        if leader == self.cx.endpoint.name {
+            return Some(self.cx.metric);
+        }
+        self.cx.presence.get(&leader).map(|node| node.metric)
+    }
+
+    /// The replicated state as it stands here; may be behind the leader's.
+    pub fn store(&self) -> &Store {
+        &self.cx.store
+    }
+
+    /// The voters that this node still waits for to form its cluster.
+    pub fn missing_voters(&self) -> Vec<Name> {
+        match self.cx.lobby.formation() {
+            Some(_) => Vec::new(),
+            None => self.cx.lobby.missing(),
+        }
+    }
+
+    /// The id of that cluster.
+    pub fn cluster_id(&self) -> Option<crate::ClusterId> {
+        self.cx.endpoint.cluster_id()
+    }
+
+    /// Consensus, for inspection by tests and the simulator.
+    pub fn raft(&self) -> Option<&Raft> {
+        self.cx.raft.as_ref()
+    }
+
+    /// The process.
+    pub fn incarnation(&self) -> Incarnation {
+        self.cx.endpoint.incarnation
+    }
+
+    #[cfg(test)]
+    pub(crate) fn peers(&self) -> &protocol::channel::peers::Peers {
+        &self.cx.endpoint.peers
+    }
+
+    /// The node's role in consensus; `None` while its cluster is not formed.
+    pub fn role(&self) -> Option<Role> {
+        self.cx.role()
+    }
+
+    /// The newest term that the node has taken part in.
+    pub fn term(&self) -> Term {
+        self.cx.term()
+    }
+
+    /// The leader, as far as this node knows.
+    pub fn leader(&self) -> Option<Name> {
+        self.cx.leader()
+    }
+
+    /// Whether the node knows the cluster that it belongs to, from its disk or since.
+    pub fn is_formed(&self) -> bool {
+        self.cx.is_formed()
+    }
+
+    /// The members of the cluster, as this node knows them.
+    pub fn members(&self) -> Members {
+        self.cx.members()
+    }
+
+    /// Whether this cluster gives votes to new nodes by itself, as under `--auto`.
+    pub fn grows(&self) -> bool {
+        self.cx.grows()
+    }
+
+    /// How long a message to another node, a write to a disk and the answer take, as lately measured.
+    pub fn commit_time(&self) -> Duration {
+        self.cx.commit_time()
+    }
+
+    /// The timeout of an election or a transfer.
+    pub fn campaign_timeout(&self) -> Duration {
+        self.cx.campaign_timeout()
+    }
+
+    /// Whether a whole site is connecting, and no other node waits for this one. A new session would only add to the load.
+    pub fn expects_slow_broker(&self) -> bool {
+        self.cx.expects_slow_broker()
+    }
+
+    /// How long messages may wait to be read together. Waking up for each one costs more than handling it.
+    pub fn read_pause(&self) -> Duration {
+        self.cx.read_pause(self.name_probe.is_under_way())
+    }
+
+    /// The addresses that other nodes have announced since the last call, if this node has any itself.
+    pub fn take_announced(&mut self) -> Vec<Announced> {
+        self.cx.endpoint.take_announced()
+    }
+
+    /// Whether the cluster has a member with this node id; `None` while this node is in no cluster.
+    pub fn has_member(&self, key: raft::NodeKey) -> Option<bool> {
+        self.cx.raft.is_some().then(|| self.cx.is_member(key))
+    }
+
+    /// Whether the node has nothing more to do.
+    pub fn has_stopped(&self) -> bool {
+        self.cx.phase == Phase::Stopped
+    }
+
+    /// How long this node's data directory lasts.
+    pub fn storage(&self) -> Storage {
+        self.cx.storage
+    }
+
+    /// When to renew leases, if the leader gathers keep-alives.
+    pub fn gatherings(&self) -> Option<Gatherings> {
+        self.cx.requests.gatherings()
+    }
+}
