@@ -13,10 +13,12 @@
 
 mod census;
 mod grants;
+mod polls;
 mod promise;
 
 pub(crate) use census::Census;
 pub(crate) use grants::Grants;
+pub(crate) use polls::Backing;
 pub(crate) use promise::{Promise, Reply};
 
 use protocol::channel::keys::Incarnation;

@@ -158,7 +158,7 @@ impl Replica {
             raft::Effect::Send { to, message } => {
                 if matches!(&message.body, raft::message::Body::TimeoutNow(it) if it.released.is_some())
                 {
-                    self.release_backing();
+                    self.backing.release(&mut self.cx);
                 }
                 // A node without a log knows the voters that it fetches from only by their statuses.
                 let by_status = || {

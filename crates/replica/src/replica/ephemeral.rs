@@ -92,7 +92,7 @@ impl Replica {
             .statuses
             .get(name)
             .is_some_and(|it| it.has_stopped);
-        let is_replaced = match &self.backing.census {
+        let is_replaced = match self.backing.census() {
             Some(census) => census.is_complete(),
             None => {
                 self.cx.storage == Storage::Ephemeral
@@ -108,7 +108,7 @@ impl Replica {
     }
 
     fn is_online(&self, name: &Name) -> bool {
-        match &self.backing.census {
+        match self.backing.census() {
             Some(census) => census.hears(name),
             None => *name == self.cx.endpoint.name || self.cx.presence.get(name).is_some(),
         }
@@ -182,11 +182,7 @@ impl Replica {
                 holders.filter(|it| !self.is_survivor(it)).collect()
             }
         };
-        let is_minority = self
-            .backing
-            .census
-            .as_ref()
-            .is_some_and(|it| !it.has_majority());
+        let is_minority = self.backing.census().is_some_and(|it| !it.has_majority());
         if is_minority || awaited.is_some() && missing.is_empty() {
             return;
         }

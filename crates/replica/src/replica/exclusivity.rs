@@ -16,7 +16,7 @@
 //!
 //! The only voter of a pair may keep working without a session. `pair/lone.rs` says when.
 
-use raft::{Lease, LeaseEpoch, Time};
+use raft::{Lease, LeaseEpoch, Term, Time};
 
 use crate::context::Phase;
 use crate::replica::Replica;
@@ -75,5 +75,25 @@ impl Replica {
 
     fn may_hold_lease(&self, node: &Situation<'_>) -> bool {
         self.cx.phase == Phase::Running && !self.split_brain.is_barred(node)
+    }
+
+    /// Asks the other processes of `replicas` for their backing, and answers them.
+    pub(super) fn keep_backing(&mut self) {
+        let term = self.backing.answer_delayed_poll(&mut self.cx);
+        self.skip_term(term);
+        let term = self.backing.update_census(&mut self.cx);
+        self.skip_term(term);
+        if self.backing.is_polling(&self.cx) {
+            let is_barred = self.split_brain.is_barred(&self.situation());
+            let term = self.backing.poll(&mut self.cx, is_barred);
+            self.skip_term(term);
+        }
+    }
+
+    /// Withholds the lease until this node's term is above one that another leader may have used.
+    pub(super) fn skip_term(&mut self, term: Option<Term>) {
+        if let Some(term) = term {
+            self.split_brain.on_told(0, term);
+        }
     }
 }

@@ -408,6 +408,11 @@ impl Replica {
                 self.with_pair(|pair, node, _| pair.on_fresh_frame(node, &from, incarnation));
             }
         }
+        let process = |name| Process {
+            name,
+            key,
+            incarnation,
+        };
         match (body, lobby) {
             (Body::Probe, true) => self.on_probe(&from, incarnation),
             (Body::Occupied(occupied), true) => {
@@ -447,26 +452,16 @@ impl Replica {
             (Body::Pairing(pairing), false) => {
                 self.with_pair(|pair, node, nonces| pair.on_pairing(node, key, pairing, nonces));
             }
-            (Body::BackingPoll(poll), true) => self.on_backing_poll(
-                &Process {
-                    name: from,
-                    key,
-                    incarnation,
-                },
-                poll,
-            ),
-            (Body::BackingReply(reply), true) => self.on_backing_reply(
-                &Process {
-                    name: from,
-                    key,
-                    incarnation,
-                },
-                &reply,
-            ),
+            (Body::BackingPoll(poll), true) => {
+                let term = self.backing.on_poll(&mut self.cx, &process(from), poll);
+                self.skip_term(term);
+            }
+            (Body::BackingReply(reply), true) => {
+                let term = self.backing.on_reply(&mut self.cx, &process(from), &reply);
+                self.skip_term(term);
+            }
             (Body::BackingRelease(through), true) => {
-                self.backing
-                    .promise
-                    .on_release(incarnation, through, self.cx.now)
+                self.backing.on_release(incarnation, through, self.cx.now);
             }
             (Body::TakeOver(order), true) => self.on_take_over(order),
             (Body::Request(request), false) => self.serve(request, Origin::Remote(from)),

@@ -16,7 +16,6 @@
 //! before it runs. As an exception, a member of a pair that finds no broker runs without one, and
 //! probes once it is connected.
 
-mod backing;
 mod consensus;
 
 mod disk;
@@ -38,7 +37,7 @@ mod survivors;
 use protocol::wire::Body;
 use raft::{Durable, Lease, Raft, Time};
 
-use crate::backing::Promise;
+use crate::backing::{Backing, Promise};
 use crate::context::{Context, Phase};
 use crate::interface::{Backlog, Config, Effect, Environment, Event, Input, StartError};
 use crate::pair::Pair;
@@ -47,7 +46,6 @@ use crate::presence::session_plan::SessionPlan;
 use crate::service_records::ServiceRecords;
 use crate::split_brain::{SplitBrain, SummaryCache};
 use crate::trouble::Trouble;
-use backing::Backing;
 use disk::compaction::Compaction;
 use disk::hung_disk::DiskProgress;
 use identity::duplicates::Duplicates;

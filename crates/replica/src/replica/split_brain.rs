@@ -24,7 +24,7 @@ macro_rules! situation {
             key: $node.cx.endpoint.key,
             incarnation: $node.cx.endpoint.incarnation,
             mode: $node.cx.mode,
-            census: $node.backing.census.as_ref(),
+            census: $node.backing.census(),
             witness: $node.cx.witness,
             is_running: $node.cx.phase == Phase::Running,
             is_connected: $node.can_work(),
@@ -166,7 +166,7 @@ impl Replica {
                 || self.cx.raft.as_ref().is_some_and(is_alone)
         };
         let pair = self.pair.as_ref().filter(|_| is_ranked());
-        let without_pair = self.backing.census.as_ref().map(|_| self.skipped_tokens);
+        let without_pair = self.backing.census().map(|_| self.skipped_tokens);
         pair.map(Pair::skipped_tokens).or(without_pair)
     }
 

@@ -130,11 +130,7 @@ impl Replica {
                 order,
             })
         });
-        let is_counted = self
-            .backing
-            .census
-            .as_ref()
-            .is_some_and(|it| it.hears(name));
+        let is_counted = self.backing.census().is_some_and(|it| it.hears(name));
         if self
             .cx
             .presence
@@ -164,7 +160,11 @@ impl Replica {
             .active()
             .filter(|node| node.role != OBSERVER);
         // After a partition of the broker, presence may have missed some.
-        let counted = self.backing.census.iter().flat_map(|it| it.processes());
+        let counted = self
+            .backing
+            .census()
+            .into_iter()
+            .flat_map(|it| it.processes());
         let silent: BTreeMap<Name, NodeKey> = online
             .map(|it| (it.name.clone(), it.key))
             .chain(counted.map(|it| (it.name.clone(), it.key)))

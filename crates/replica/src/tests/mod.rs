@@ -6,6 +6,7 @@
 mod auto;
 mod clients;
 mod compaction;
+pub(crate) mod context;
 mod crowds;
 mod delays;
 mod direct;

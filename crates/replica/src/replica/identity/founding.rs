@@ -24,7 +24,7 @@ impl Replica {
         Bequest {
             has_predecessor: true,
             known,
-            promise: Some(self.backing.promise.shifted(self.cx.now, Time(0))),
+            promise: Some(self.backing.promise().shifted(self.cx.now, Time(0))),
             has_lost_majority: *successor == self.cx.endpoint.name,
             keys_on_disk: self.cx.lobby.evidence.on_disk.clone(),
         }
@@ -37,7 +37,7 @@ impl Replica {
         self.cx.lobby.evidence.on_disk = bequest.keys_on_disk;
         self.duplicates.has_predecessor = bequest.has_predecessor;
         if let Some(promise) = bequest.promise {
-            self.backing.promise = promise.shifted(Time(0), self.cx.now);
+            self.backing.inherit(promise.shifted(Time(0), self.cx.now));
         }
         if bequest.has_lost_majority {
             self.cx.lobby.set_cluster_given_up();

@@ -631,7 +631,7 @@ impl Replica {
                         .presence
                         .was_stopped(&self.cx.display_name(key), key)
             };
-            let keeps_vote = self.backing.census.is_some()
+            let keeps_vote = self.backing.census().is_some()
                 && !self.cx.storage.is_ephemeral()
                 && others().any(may_return);
             if keeps_vote || self.is_shut_down_with_others() {
@@ -661,7 +661,7 @@ impl Replica {
 
     /// Whether each voter that stops gives up its vote. With `replicas`, two voters would shrink to one.
     fn shrinks_with_nodes(&self) -> bool {
-        self.cx.mode.is_elect() && self.backing.census.is_none()
+        self.cx.mode.is_elect() && self.backing.census().is_none()
     }
 
     /// Whether this voter has to pass its vote on to members that keep running, even if that means waiting for an election.

@@ -166,7 +166,7 @@ impl Replica {
         {
             return Some(refusal);
         }
-        if let Some(refusal) = self.refusal_without_backing(operation) {
+        if let Some(refusal) = self.backing.refusal(&self.cx, operation) {
             return Some(refusal);
         }
         if !operation.fits() {

@@ -26,12 +26,7 @@ impl Replica {
         troubles.extend(self.wiped());
         troubles.extend(self.lost_brokers());
         // Every rollout passes through this state, so it is not logged.
-        troubles.extend(
-            self.backing
-                .census
-                .as_ref()
-                .and_then(|it| it.lack_of_spares()),
-        );
+        troubles.extend(self.backing.census().and_then(|it| it.lack_of_spares()));
         if let Some(cut_off) = self.ask_pair(Pair::cut_off_trouble) {
             // Their remedies need a broker.
             troubles.retain(|it| !matches!(it, Trouble::Alone { .. } | Trouble::NoPermit { .. }));
@@ -51,7 +46,7 @@ impl Replica {
         };
         let troubles = self.outage().map(for_library).into_iter();
         troubles
-            .chain(self.backing.census.as_ref().and_then(|it| it.trouble()))
+            .chain(self.backing.census().and_then(|it| it.trouble()))
             .chain(self.cx.lobby.standing_trouble().cloned())
             .chain(self.conflict_troubles())
             .chain(self.cancelled_work())
