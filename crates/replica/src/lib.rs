@@ -31,6 +31,7 @@ mod mode;
 mod pair;
 mod presence;
 mod replica;
+mod roll_call;
 mod service_records;
 mod split_brain;
 #[cfg(test)]

@@ -194,7 +194,7 @@ impl Replica {
             } => {
                 self.room.release(client, request);
                 if client == command::OWN {
-                    self.on_record_refused(request);
+                    self.roll_call.on_write_refused(&self.cx, request);
                     return self.lease_clock.on_expiry_refused(request, self.cx.now);
                 }
                 if self.tasks.owns(client) {

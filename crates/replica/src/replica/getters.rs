@@ -11,6 +11,7 @@ use raft::{Raft, Role, Term};
 
 use crate::context::Phase;
 use crate::interface::Storage;
+use crate::presence::agreed::Agreed;
 use crate::replica::Replica;
 
 impl Replica {
@@ -149,5 +150,11 @@ impl Replica {
     /// When to renew leases, if the leader gathers keep-alives.
     pub fn gatherings(&self) -> Option<Gatherings> {
         self.cx.requests.gatherings()
+    }
+
+    /// The nodes that are online by this node's copy of the state. The list is empty on a witness, and while a member
+    /// runs a build that does not know it.
+    pub fn agreed(&self) -> &Agreed {
+        &self.roll_call.agreed()
     }
 }

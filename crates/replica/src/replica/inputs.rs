@@ -136,7 +136,7 @@ impl Replica {
         }
         self.with_pair(|pair, node, _| pair.on_connected(node, session));
         if was_cut_off {
-            self.expect_kept_births();
+            self.roll_call.on_connected(&mut self.cx);
             self.cx.lobby.listen_anew();
             self.split_brain.on_reconnected(self.cx.now);
             self.pace.stalls.on_reconnected();
@@ -156,7 +156,7 @@ impl Replica {
                 self.hand_over.on_reconnected(self.cx.now);
                 self.expect_voters_anew();
                 self.count_quorum_anew();
-                self.doubt_everyone();
+                self.roll_call.on_reconnected(&mut self.cx);
                 self.await_own_status();
             }
             self.announce_sessions();
@@ -181,7 +181,7 @@ impl Replica {
             self.on_pair_session(false);
         }
         if !self.cx.live.is_empty() {
-            self.doubt_link(link);
+            self.roll_call.on_link_lost(&mut self.cx, link);
             self.measure_anew();
         } else if self.cx.phase != Phase::Running {
             self.cx.phase = Phase::Waiting;
@@ -225,7 +225,7 @@ impl Replica {
             return self.on_status(over, node, payload, retained);
         }
         if let Topic::Roll { .. } = &topic {
-            return self.on_roll(&topic, payload);
+            return self.roll_call.on_message(&mut self.cx, &topic, payload);
         }
         if payload.is_empty() && matches!(&topic, Topic::Unicast { to, from } if to == from) {
             return Ok(()); // A node that starts under our name tests whether the broker carries it.
@@ -346,7 +346,7 @@ impl Replica {
             self.with_pair(|pair, at, _| pair.on_status(at, node, session, is_online, retained));
         }
         if retained {
-            self.on_kept_birth();
+            self.roll_call.on_retained_status();
         }
         let of_voter = self.cx.is_voter(claim.node.key);
         if ours {
@@ -369,7 +369,7 @@ impl Replica {
             over,
             retained,
             proved: self.cx.endpoint.peers.is_admitted(key, incarnation),
-            watched: self.watching().watches(&claim.node),
+            watched: self.roll_call.watches(&self.cx, &claim.node),
         };
         let meaning = self.cx.presence.on_claim(claim, read, self.cx.now);
         self.cx.outdated.rank |= of_voter;

@@ -34,7 +34,7 @@ mod split_brain;
 mod status;
 mod survivors;
 
-use protocol::wire::Body;
+use protocol::wire::{Body, RollAnswer};
 use raft::{Durable, Lease, Raft, Time};
 
 use crate::backing::{Backing, Promise};
@@ -43,6 +43,7 @@ use crate::interface::{Backlog, Config, Effect, Environment, Event, Input, Start
 use crate::pair::Pair;
 use crate::presence::PresenceEvent;
 use crate::presence::session_plan::SessionPlan;
+use crate::roll_call::RollCall;
 use crate::service_records::ServiceRecords;
 use crate::split_brain::{SplitBrain, SummaryCache};
 use crate::trouble::Trouble;
@@ -59,7 +60,6 @@ use members::autopilot::AutopilotState;
 use members::growth::Growth;
 use members::metric_votes::MetricVotes;
 use members::quorum::Quorum;
-use members::roll_call::RollCall;
 use members::voters::VoterReports;
 use serve::Serving;
 use serve::lease_clock::LeaseClock;
@@ -256,7 +256,8 @@ impl Replica {
             status,
             self.board.role_at.filter(|at| running && *at > self.cx.now),
             self.cx.raft.as_ref().and_then(Raft::next_deadline),
-            self.roll_call_deadline()
+            self.roll_call
+                .challenge_deadline(&self.cx)
                 .filter(|_| running && self.can_work()),
             self.duplicates_deadline()
                 .filter(|_| running && self.can_work()),
@@ -282,7 +283,7 @@ impl Replica {
             self.watches
                 .deadline(&self.cx.store, self.cx.now)
                 .filter(|_| self.cx.has_state()),
-            self.ledger_deadline(),
+            self.roll_call.write_deadline(&self.cx, self.can_work()),
             self.tasks_deadline(),
             self.compaction_deadline(),
             self.disk
@@ -327,7 +328,11 @@ impl Replica {
         self.send_requests();
         self.confirm_reads();
         self.end_leases();
-        self.keep_ledger();
+        let (can_work, hears_other_cluster) =
+            (self.can_work(), self.split_brain.has_foreign_nodes());
+        self.roll_call
+            .update_watching(&mut self.cx, self.quorum.is_lost, hears_other_cluster);
+        self.roll_call.write_list(&mut self.cx, can_work);
         self.with_split_brain(|split, node, _| {
             split.propose_retirement(node);
             split.consider_rejoining(node);
@@ -366,7 +371,7 @@ impl Replica {
 
     /// Passes arrivals and departures on to the program and the pair.
     fn follow_presence(&mut self) {
-        self.follow_agreed();
+        self.roll_call.follow_agreed(&mut self.cx);
         // The agreed list may have added presence events.
         self.look_for_workers();
         for event in self.cx.presence.take_events() {
@@ -379,7 +384,7 @@ impl Replica {
             self.voter_reports.is_stale |= of_voter;
             // Observers come and go by the thousand, and each look goes through all of them.
             self.cx.outdated.sources |= self.cx.is_or_claims_to_be_voter(event.node());
-            if self.watching().watches(event.node()) {
+            if self.roll_call.watches(&self.cx, event.node()) {
                 self.cx.event(Event::Presence(event));
             }
         }
@@ -444,6 +449,13 @@ impl Replica {
             split.ask_for_peer(node);
         });
         self.check_duplicates();
-        self.call_the_roll();
+        self.roll_call.send_challenges(&mut self.cx);
+        for (to, echo) in self.roll_call.take_due_answers(self.cx.now) {
+            let answer = Body::RollAnswer(RollAnswer {
+                echo,
+                birth: self.birth(),
+            });
+            self.cx.endpoint.call(Some(&to), &answer);
+        }
     }
 }

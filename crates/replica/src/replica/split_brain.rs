@@ -37,7 +37,7 @@ macro_rules! situation {
             services: &$node.services,
             summary: &$node.log_summary,
             presence: &$node.cx.presence,
-            agreed: &$node.roll_call.agreed,
+            agreed: $node.roll_call.agreed(),
             is_led: $node.cx.is_led(),
             has_impatient_peer: $node.pace.older_release.is_some()
                 || $node.pace.shorter_failover.is_some(),

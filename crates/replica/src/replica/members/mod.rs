@@ -10,10 +10,8 @@
 pub(super) mod autopilot;
 pub(super) mod growth;
 
-mod metric_updates;
 pub(super) mod metric_votes;
 pub(super) mod quorum;
-pub(super) mod roll_call;
 
 pub(super) mod voters;
 

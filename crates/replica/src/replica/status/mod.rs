@@ -21,7 +21,7 @@ use crate::replica::Replica;
 impl Replica {
     /// All nodes that are online, this one among them, by name.
     pub fn active_nodes(&self) -> Vec<ActiveNode> {
-        let mut nodes = self.others_there();
+        let mut nodes = self.roll_call.other_nodes(&self.cx);
         if self.cx.phase == Phase::Running && self.can_work() {
             let condition = self.condition();
             nodes.push(ActiveNode {

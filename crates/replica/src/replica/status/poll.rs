@@ -75,7 +75,11 @@ impl Replica {
     }
 
     fn online_names(&self) -> BTreeSet<Name> {
-        self.others_there().into_iter().map(|it| it.name).collect()
+        self.roll_call
+            .other_nodes(&self.cx)
+            .into_iter()
+            .map(|it| it.name)
+            .collect()
     }
 
     pub(crate) fn on_polled(

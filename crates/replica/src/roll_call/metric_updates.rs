@@ -21,7 +21,7 @@ impl MetricUpdates {
         }
     }
 
-    /// Takes out the one that has waited longest, if its moment has come.
+    /// Removes the update that has waited longest, if it is due.
     pub(super) fn take_due(&mut self, now: Time) -> Option<Name> {
         self.next_at().filter(|at| *at <= now)?;
         let (_, name) = self.order.pop_first()?;
