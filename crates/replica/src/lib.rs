@@ -27,6 +27,7 @@ mod formation;
 #[cfg(fuzzing)]
 pub mod fuzzing;
 mod interface;
+mod lease_policy;
 mod mode;
 mod pair;
 mod presence;

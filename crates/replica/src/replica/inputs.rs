@@ -93,7 +93,10 @@ impl Replica {
             Input::SetAvailability(availability) => {
                 self.set_preference(self.preference.metric, availability);
             }
-            Input::SetInterest(interest) => self.set_interest(interest),
+            Input::SetInterest(interest) => {
+                self.set_interest(interest);
+                self.lease_policy.set_interest(interest);
+            }
             Input::SetWork(work) => self.set_work(work),
             Input::Relinquished => self.consensus(raft::Input::Relinquished),
             Input::SystemStopping => self.on_system_stopping(),
@@ -139,7 +142,7 @@ impl Replica {
             self.roll_call.on_connected(&mut self.cx);
             self.cx.lobby.listen_anew();
             self.split_brain.on_reconnected(self.cx.now);
-            self.pace.stalls.on_reconnected();
+            self.lease_policy.on_reconnected();
             if let Some(raft) = self.cx.raft.as_ref().filter(|raft| raft.leads()) {
                 self.board.hint.doubtful_until =
                     Some(self.cx.now + raft.configuration().settings.lease());

@@ -27,6 +27,7 @@ mod inputs;
 
 mod leadership;
 
+mod lease_policy;
 mod members;
 mod pair;
 mod serve;
@@ -40,6 +41,7 @@ use raft::{Durable, Lease, Raft, Time};
 use crate::backing::{Backing, Promise};
 use crate::context::{Context, Phase};
 use crate::interface::{Backlog, Config, Effect, Environment, Event, Input, StartError};
+use crate::lease_policy::LeasePolicy;
 use crate::pair::Pair;
 use crate::presence::PresenceEvent;
 use crate::presence::session_plan::SessionPlan;
@@ -53,7 +55,6 @@ use identity::duplicates::Duplicates;
 use identity::name_probe::NameProbe;
 use leadership::availability::Preference;
 use leadership::hand_over::HandOverState;
-use leadership::pace::Pace;
 use leadership::transfer::Transfers;
 use members::Membership;
 use members::autopilot::AutopilotState;
@@ -109,7 +110,7 @@ pub struct Replica {
     skipped_tokens: u64,
     transfers: Transfers,
     hand_over: HandOverState,
-    pace: Pace,
+    lease_policy: LeasePolicy,
     /// The deadline of a node that is about to stop.
     leaving: Option<Time>,
     // `serve`
@@ -173,12 +174,12 @@ impl Replica {
             growth: Growth::new(config.scales_down),
             metric_votes: MetricVotes::new(config.hand_over.unwrap_or_default().hold),
             pair,
-            services: config.services,
+
             set_aside: None,
             quorum: Quorum::default(),
             roll_call: RollCall::default(),
             voter_reports: VoterReports::default(),
-            preference: Preference::new(config.metric),
+            preference: Preference::new(config.metric, config.has_leader_work),
             lease_at_cut_off: None,
             survivors: None,
             holders: ephemeral::Holders::default(),
@@ -186,7 +187,7 @@ impl Replica {
             skipped_tokens: 0,
             transfers: Transfers::new(config.relinquish_timeout),
             hand_over: HandOverState::new(config.hand_over, config.follows_clear_changes),
-            pace: Pace::new(config.failover, config.fixes_lease, config.has_leader_work),
+            lease_policy: LeasePolicy::new(&config),
             leaving: None,
             serving: Serving::default(),
             lease_clock: LeaseClock::default(),
@@ -200,6 +201,7 @@ impl Replica {
             site: Site::new(config.machine),
             poll: Poll::default(),
             reported_troubles: Vec::new(),
+            services: config.services,
         };
         replica.inherit(config.bequest);
         Ok(replica)
@@ -363,8 +365,7 @@ impl Replica {
         self.look_for_workers();
         self.consider_hand_over();
         self.consult_autopilot();
-        self.watch_for_stalls();
-        self.follow_pace();
+        self.adapt_lease();
         self.give_up_lost_keys();
         self.check_leaving();
     }

@@ -39,8 +39,7 @@ macro_rules! situation {
             presence: &$node.cx.presence,
             agreed: $node.roll_call.agreed(),
             is_led: $node.cx.is_led(),
-            has_impatient_peer: $node.pace.older_release.is_some()
-                || $node.pace.shorter_failover.is_some(),
+            has_impatient_peer: $node.lease_policy.has_impatient_peer(),
             leaderless_since: $node.duplicates.leaderless_since,
             leased_until: $node.cx.leased_until,
             applied_term: $node.cx.consensus.applied_term,

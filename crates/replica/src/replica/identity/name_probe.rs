@@ -143,7 +143,7 @@ impl Replica {
     /// Repeats a probe that took long, unless another is under way.
     pub(crate) fn measure_distance(&mut self) {
         let may_probe = self.cx.phase == Phase::Running && self.name_probe.probes.is_empty();
-        if may_probe && self.pace.stalls.needs_round_trip() {
+        if may_probe && self.lease_policy.needs_round_trip() {
             self.probe();
         }
     }
@@ -211,11 +211,10 @@ impl Replica {
             self.cx.broker_round_trip = took;
             self.name_probe.round_trip = Some(took);
             self.announce_round_trip();
-            if !self.cx.presence.rush.causes_load(self.cx.now) {
-                self.pace.stalls.on_round_trip(took);
+            let is_loaded = self.cx.presence.rush.causes_load(self.cx.now);
+            self.lease_policy.on_round_trip(took, is_loaded);
+            if !is_loaded {
                 self.measure_distance();
-            } else {
-                self.pace.stalls.on_loaded_round_trip(took);
             }
             if self.cx.is_broker(over) {
                 self.with_pair(|pair, node, _| pair.on_broker_answered(node));

@@ -29,6 +29,8 @@ pub(crate) struct Preference {
     pub(crate) metric: Metric,
     pub(crate) availability: Availability,
     interest: Interest,
+    /// See [`Config::has_leader_work`](crate::Config::has_leader_work).
+    has_leader_work: bool,
     /// Whether idle nodes rank behind those with work.
     pub(super) prefers_workers: bool,
     /// Another node that can work, as of the last search.
@@ -45,9 +47,10 @@ pub(crate) struct Preference {
 }
 
 impl Preference {
-    pub(crate) fn new(metric: Metric) -> Preference {
+    pub(crate) fn new(metric: Metric, has_leader_work: bool) -> Preference {
         Preference {
             metric,
+            has_leader_work,
             availability: Availability::Ready,
             interest: Interest::Unknown,
             prefers_workers: false,
@@ -183,7 +186,7 @@ impl Replica {
         let better = self.find_node(last.as_ref(), have_own_changed, |node| {
             let offers = self.cx.presence.offers(&node.name);
             // The nodes of `mqraft` ask whether they lead, but that alone is no work.
-            let is_more = |it: &Offers| match self.pace.has_leader_work
+            let is_more = |it: &Offers| match self.preference.has_leader_work
                 || self.interest() == Interest::Working
             {
                 true => it.exceeds(&self.work().offers),

@@ -207,7 +207,8 @@ impl Replica {
     /// Whether this leader is still waiting out the lease of an earlier one, while work waits for it.
     fn awaits_lease(&self) -> bool {
         let lease = self.cx.raft.as_ref().and_then(raft::Raft::lease);
-        let is_early = lease.is_some_and(|it| self.cx.now < it.from) && self.depends_on_lease();
+        let is_early = lease.is_some_and(|it| self.cx.now < it.from)
+            && self.lease_policy.depends_on_lease(&self.cx);
         is_early || self.split_brain.awaits_contact()
     }
 

@@ -8,10 +8,10 @@
 pub(super) mod advantage;
 pub(super) mod availability;
 mod clear_change;
-mod failover_lease;
+
 pub(super) mod hand_over;
 mod leaving;
-pub(super) mod pace;
+
 mod rank;
-mod stalls;
+
 pub(super) mod transfer;
