@@ -22,6 +22,7 @@ mod client;
 mod clock;
 pub mod consumer;
 mod context;
+mod disk;
 mod failover;
 mod formation;
 #[cfg(fuzzing)]

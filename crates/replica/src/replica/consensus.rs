@@ -95,7 +95,7 @@ impl Replica {
             true => raft.with_checksums(Store::digest_of),
             false => raft,
         });
-        self.save_after(saved);
+        self.disk.schedule_snapshot(&self.cx, saved);
         self.begin_membership();
         self.cx.outdated.rank = true;
         let (part, is_restart) = (self.cx.part(), !empty);
@@ -141,9 +141,10 @@ impl Replica {
                 self.cx.flush_publishes();
                 if let Some(saved) = persist.snapshot.as_ref().filter(|_| self.cx.witness) {
                     let meta = saved.snapshot.meta.clone();
-                    self.on_snapshot_kept(&meta, saved.snapshot.data.len());
+                    self.disk
+                        .on_witness_snapshot(&self.cx, &meta, saved.snapshot.data.len());
                 }
-                self.disk.on_asked(persist.seq, self.cx.now);
+                self.disk.on_write_requested(persist.seq, self.cx.now);
                 self.cx.effects.push(Effect::Persist(persist));
             }
             // A node that shares its key with another process sends nothing in consensus.
@@ -222,7 +223,7 @@ impl Replica {
     }
 
     pub(super) fn apply(&mut self, entry: &raft::Entry) {
-        self.compaction.bytes_since_snapshot += entry.size();
+        self.disk.on_applied(entry);
         if self.cx.witness || self.split_brain.is_retiring() {
             return;
         }
@@ -261,8 +262,7 @@ impl Replica {
             }
             Ok(store) => {
                 self.cx.store = store.bounded(self.cx.store.bounds());
-                self.compaction.bytes_since_snapshot = 0;
-                self.save_after(snapshot.data.len());
+                self.disk.on_restored(&self.cx, snapshot.data.len());
                 self.with_split_brain(|split, node, _| split.notice_retirement(node));
             }
             Err(error) => self.stop(StopReason::Snapshot(error.to_string())),

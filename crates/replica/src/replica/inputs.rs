@@ -61,7 +61,7 @@ impl Replica {
             Input::PairNotesSaved(is_durable) => {
                 self.with_pair(|pair, node, _| pair.on_notes_written(node, is_durable));
             }
-            Input::Disk(trouble) => self.disk.warning = trouble,
+            Input::Disk(trouble) => self.disk.set_warning(trouble),
             Input::ConfigProblem(problem) => self.board.config_problem = problem,
             Input::Request {
                 token,
@@ -480,8 +480,15 @@ impl Replica {
                 self.cx.on_reply(reply);
             }
             (Body::Watch(request), false) => self.watch_server().on_watch(&from, request),
-            (Body::SaveRequest(request), false) => self.on_save_request(&from, request),
-            (Body::ChunkRequest(request), false) => self.on_chunk_request(&from, request),
+            (Body::SaveRequest(request), false) => {
+                if let Some(input) = self.disk.on_save_request(&mut self.cx, &from, request) {
+                    self.consensus(input);
+                    self.disk.answer_save_request(&mut self.cx, &from, request);
+                }
+            }
+            (Body::ChunkRequest(request), false) => {
+                self.disk.on_chunk_request(&mut self.cx, &from, request)
+            }
             _ => return Err(Refused::Misplaced),
         }
         Ok(())

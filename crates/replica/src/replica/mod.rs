@@ -18,7 +18,6 @@
 
 mod consensus;
 
-mod disk;
 mod ephemeral;
 mod exclusivity;
 mod getters;
@@ -40,7 +39,10 @@ use raft::{Durable, Lease, Raft, Time};
 
 use crate::backing::{Backing, Promise};
 use crate::context::{Context, Phase};
-use crate::interface::{Backlog, Config, Effect, Environment, Event, Input, StartError};
+use crate::disk::Disk;
+use crate::interface::{
+    Backlog, Config, Effect, Environment, Event, Input, StartError, TransferReason,
+};
 use crate::lease_policy::LeasePolicy;
 use crate::pair::Pair;
 use crate::presence::PresenceEvent;
@@ -49,8 +51,6 @@ use crate::roll_call::RollCall;
 use crate::service_records::ServiceRecords;
 use crate::split_brain::{SplitBrain, SummaryCache};
 use crate::trouble::Trouble;
-use disk::compaction::Compaction;
-use disk::hung_disk::DiskProgress;
 use identity::duplicates::Duplicates;
 use identity::name_probe::NameProbe;
 use leadership::availability::Preference;
@@ -121,8 +121,7 @@ pub struct Replica {
     tokens: Tokens,
     watches: Watches,
     // `disk`
-    compaction: Compaction,
-    disk: DiskProgress,
+    disk: Disk,
     // `status`
     board: StatusBoard,
     site: Site,
@@ -195,8 +194,7 @@ impl Replica {
             tasks: Tasks::default(),
             tokens: Tokens::default(),
             watches: Watches::default(),
-            compaction: Compaction::new(config.bounds.log_bytes),
-            disk: DiskProgress::default(),
+            disk: Disk::new(config.bounds.log_bytes),
             board: StatusBoard::new(config.version.clone(), config.brokers.clone()),
             site: Site::new(config.machine),
             poll: Poll::default(),
@@ -287,10 +285,7 @@ impl Replica {
                 .filter(|_| self.cx.has_state()),
             self.roll_call.write_deadline(&self.cx, self.can_work()),
             self.tasks_deadline(),
-            self.compaction_deadline(),
-            self.disk
-                .deadline()
-                .filter(|_| self.cx.phase != Phase::Stopped),
+            self.disk.deadline(&self.cx),
         ];
         deadlines.into_iter().flatten().min()
     }
@@ -351,16 +346,23 @@ impl Replica {
 
     /// Answers reads and watches, which must see all that this step has applied.
     fn serve_applied_state(&mut self) {
-        self.compact();
+        if let Some(input) = self.disk.compact(&mut self.cx) {
+            self.consensus(input);
+        }
         self.room.update_level(&self.cx.store);
         self.answer_confirmed_reads();
         self.watch_server().serve();
-        self.forget_export();
+        self.disk.forget_export(&self.cx);
     }
 
     /// Moves the lead and the votes. It reads the presence events before the next phase takes them.
     fn steer(&mut self) {
-        self.check_disk_progress();
+        if self.disk.check_progress(&mut self.cx)
+            && let Some(to) = self.best_successor()
+        {
+            self.disk.on_hand_over(self.cx.now);
+            self.hand_over(to, TransferReason::HungDisk);
+        }
         self.with_split_brain(|split, node, _| split.keep_contact(node));
         self.look_for_workers();
         self.consider_hand_over();

@@ -35,7 +35,7 @@ macro_rules! pair_situation {
             is_cut_off: $node.cx.live.is_empty(),
             is_leaving: $node.leaving.is_some() || $node.interest() == Interest::Stopping,
             is_transferring: !$node.transfers.is_idle(),
-            has_hung_disk: $node.disk.trouble().is_some(),
+            has_hung_disk: $node.disk.is_hung(),
             disk_wait: $node.disk.wait($node.cx.now),
         }
     };
@@ -124,7 +124,7 @@ impl Replica {
 
     /// Whether this node is to be silent, so that its peer goes on: with a disk that hangs it would hold up every write.
     pub(super) fn stands_back(&self) -> bool {
-        self.disk.trouble().is_some() && self.ask_pair(Pair::is_ready_to_go_alone)
+        self.disk.is_hung() && self.ask_pair(Pair::is_ready_to_go_alone)
     }
 
     pub(super) fn pair_troubles(&self) -> [Option<Trouble>; 3] {
@@ -191,7 +191,7 @@ impl Replica {
 
     /// Takes over from a peer that is back without its data, unless this node could not go on anyway.
     pub(super) fn outlast(&mut self, peer: &Name, loss: Loss) {
-        if self.leaving.is_none() && self.disk.trouble().is_none() && !self.is_fencing() {
+        if self.leaving.is_none() && !self.disk.is_hung() && !self.is_fencing() {
             let peer = peer.to_string();
             self.take_over(PairEvent::Outlasts { peer, loss });
         }

@@ -75,7 +75,7 @@ impl Replica {
     /// A status lists voters by name. So a witness that lost its disk is called a learner until it has its vote again,
     /// or it would be counted as the voter of its name. A node whose disk hangs cannot vote either.
     fn role_for_operators(&self) -> &'static str {
-        if self.disk.trouble().is_some() && !self.cx.leads() {
+        if self.disk.is_hung() && !self.cx.leads() {
             return "stalled";
         }
         match self.cx.witness
