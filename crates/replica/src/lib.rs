@@ -40,6 +40,7 @@ mod split_brain;
 mod tests;
 mod trouble;
 mod utc;
+mod voter_monitor;
 mod work;
 
 pub use backing::MAX_REPLICAS;

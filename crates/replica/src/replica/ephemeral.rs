@@ -140,7 +140,8 @@ impl Replica {
             Some(Trouble::KeysOffline { nodes }) => Some(nodes),
             _ => None,
         };
-        let waits = awaited.is_some() || self.quorum.is_lost && self.situation().cluster_has_keys();
+        let waits = awaited.is_some()
+            || self.voter_monitor.has_lost_quorum() && self.situation().cluster_has_keys();
         if !(waits
             && self.cx.mode.is_elect()
             && self.cx.phase == Phase::Running

@@ -157,8 +157,7 @@ impl Replica {
             self.await_namesakes(was_cut_off);
             if was_cut_off {
                 self.hand_over.on_reconnected(self.cx.now);
-                self.expect_voters_anew();
-                self.count_quorum_anew();
+                self.voter_monitor.on_reconnected(self.cx.now);
                 self.roll_call.on_reconnected(&mut self.cx);
                 self.await_own_status();
             }

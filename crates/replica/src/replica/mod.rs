@@ -51,6 +51,7 @@ use crate::roll_call::RollCall;
 use crate::service_records::ServiceRecords;
 use crate::split_brain::{SplitBrain, SummaryCache};
 use crate::trouble::Trouble;
+use crate::voter_monitor::VoterMonitor;
 use identity::duplicates::Duplicates;
 use identity::name_probe::NameProbe;
 use leadership::availability::Preference;
@@ -60,8 +61,6 @@ use members::Membership;
 use members::autopilot::AutopilotState;
 use members::growth::Growth;
 use members::metric_votes::MetricVotes;
-use members::quorum::Quorum;
-use members::voters::VoterReports;
 use serve::Serving;
 use serve::lease_clock::LeaseClock;
 use serve::room::Room;
@@ -92,9 +91,9 @@ pub struct Replica {
     autopilot: AutopilotState,
     growth: Growth,
     metric_votes: MetricVotes,
-    quorum: Quorum,
+
     roll_call: RollCall,
-    voter_reports: VoterReports,
+    voter_monitor: VoterMonitor,
     // `pair`
     pair: Option<Pair>,
     /// The newest file in which this node's state was kept after it lost to a take-over.
@@ -175,9 +174,9 @@ impl Replica {
             pair,
 
             set_aside: None,
-            quorum: Quorum::default(),
+
             roll_call: RollCall::default(),
-            voter_reports: VoterReports::default(),
+            voter_monitor: VoterMonitor::default(),
             preference: Preference::new(config.metric, config.has_leader_work),
             lease_at_cut_off: None,
             survivors: None,
@@ -262,7 +261,8 @@ impl Replica {
             self.duplicates_deadline()
                 .filter(|_| running && self.can_work()),
             self.split_brain.deadline(&self.situation()),
-            self.quorum_deadline()
+            self.voter_monitor
+                .deadline(&self.cx, self.is_fencing())
                 .filter(|_| running && self.can_work()),
             match self.cx.is_led() {
                 true => self.cx.requests.deadline(),
@@ -327,8 +327,11 @@ impl Replica {
         self.end_leases();
         let (can_work, hears_other_cluster) =
             (self.can_work(), self.split_brain.has_foreign_nodes());
-        self.roll_call
-            .update_watching(&mut self.cx, self.quorum.is_lost, hears_other_cluster);
+        self.roll_call.update_watching(
+            &mut self.cx,
+            self.voter_monitor.has_lost_quorum(),
+            hears_other_cluster,
+        );
         self.roll_call.write_list(&mut self.cx, can_work);
         self.with_split_brain(|split, node, _| {
             split.propose_retirement(node);
@@ -384,7 +387,9 @@ impl Replica {
             }
             let of_voter = self.cx.is_voter(event.node().key);
             self.cx.outdated.rank |= of_voter;
-            self.voter_reports.is_stale |= of_voter;
+            if of_voter {
+                self.voter_monitor.on_voters_changed();
+            }
             // Observers come and go by the thousand, and each look goes through all of them.
             self.cx.outdated.sources |= self.cx.is_or_claims_to_be_voter(event.node());
             if self.roll_call.watches(&self.cx, event.node()) {
@@ -445,8 +450,8 @@ impl Replica {
             None => {}
         }
         self.watch_quorum();
-        self.report_missing_voters();
-        self.report_voters();
+        self.voter_monitor.report_missing_voters(&mut self.cx);
+        self.voter_monitor.report_voters(&mut self.cx);
         self.with_split_brain(|split, node, _| {
             split.poll_others(node);
             split.ask_for_peer(node);

@@ -339,9 +339,14 @@ impl Replica {
         self.consensus(input);
         if configured_at(self) != before {
             self.split_brain.on_gone_alone();
-            self.voter_reports.is_stale = true;
+            self.voter_monitor.on_voters_changed();
             self.cx.event(event);
             self.cx.event(Event::StatusChanged);
         }
+    }
+
+    pub(super) fn watch_quorum(&mut self) {
+        let is_fencing = self.is_fencing();
+        self.voter_monitor.watch_quorum(&self.cx, is_fencing);
     }
 }

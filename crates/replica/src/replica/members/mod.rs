@@ -11,9 +11,6 @@ pub(super) mod autopilot;
 pub(super) mod growth;
 
 pub(super) mod metric_votes;
-pub(super) mod quorum;
-
-pub(super) mod voters;
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -5,6 +5,7 @@
 use std::mem::discriminant;
 
 use protocol::channel::link::Link;
+use raft::Time;
 
 use crate::context::Phase;
 use crate::interface::Event;
@@ -44,7 +45,10 @@ impl Replica {
             true => Trouble::KeysAtStake(Box::new(outage)),
             false => outage,
         };
-        let troubles = self.outage().map(for_library).into_iter();
+        let outage = self.voter_monitor.outage_since();
+        let troubles = outage
+            .map(|since| for_library(self.describe_outage(since)))
+            .into_iter();
         troubles
             .chain(self.backing.census().and_then(|it| it.trouble()))
             .chain(self.cx.lobby.standing_trouble().cloned())
@@ -107,6 +111,29 @@ impl Replica {
             is_pair: self.is_in_pair() && has_partner,
         };
         lost.iter().map(trouble).collect()
+    }
+
+    /// The trouble of a missing majority, unless that may be back in a moment.
+    pub(crate) fn no_quorum(&self) -> Option<Trouble> {
+        let since = self
+            .voter_monitor
+            .no_quorum_since(&self.cx, self.is_fencing())?;
+        Some(self.describe_outage(since))
+    }
+
+    fn describe_outage(&self, since: Time) -> Trouble {
+        let voters = self.cx.voters();
+        let missing = voters
+            .iter()
+            .filter(|(key, name)| !self.cx.reaches(**key, name));
+        let missing: Vec<String> = missing.map(|(_, name)| name.clone()).collect();
+        let since = self.cx.unix_seconds(since);
+        self.ask_pair(|pair, node| pair.undecided(node, &missing, since))
+            .unwrap_or(Trouble::NoQuorum {
+                voters: voters.len(),
+                missing,
+                since,
+            })
     }
 }
 
