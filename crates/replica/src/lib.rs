@@ -36,6 +36,7 @@ mod replica;
 mod roll_call;
 mod service_records;
 mod split_brain;
+mod survivors;
 #[cfg(test)]
 mod tests;
 mod trouble;

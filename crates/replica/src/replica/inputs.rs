@@ -341,7 +341,7 @@ impl Replica {
             retained,
         );
         if self.cx.mode.is_elect() {
-            self.holders.on_status(&claim, self.cx.now);
+            self.survivors.on_status(&claim, self.cx.now);
         }
         if over == Link::FIRST {
             let (session, is_online) = (claim.session().id(incarnation), claim.is_online());

@@ -18,7 +18,6 @@
 
 mod consensus;
 
-mod ephemeral;
 mod exclusivity;
 mod getters;
 mod identity;
@@ -32,7 +31,7 @@ mod pair;
 mod serve;
 mod split_brain;
 mod status;
-mod survivors;
+mod take_over;
 
 use protocol::wire::{Body, RollAnswer};
 use raft::{Durable, Lease, Raft, Time};
@@ -50,6 +49,7 @@ use crate::presence::session_plan::SessionPlan;
 use crate::roll_call::RollCall;
 use crate::service_records::ServiceRecords;
 use crate::split_brain::{SplitBrain, SummaryCache};
+use crate::survivors::Survivors;
 use crate::trouble::Trouble;
 use crate::voter_monitor::VoterMonitor;
 use identity::duplicates::Duplicates;
@@ -102,8 +102,7 @@ pub struct Replica {
     preference: Preference,
     /// The lease as it stood when a session last ended.
     lease_at_cut_off: Option<Lease>,
-    survivors: Option<survivors::Survivors>,
-    holders: ephemeral::Holders,
+    survivors: Survivors,
     backing: Backing,
     /// The floor of tokens that a take-over in this process has set, or 0.
     skipped_tokens: u64,
@@ -179,8 +178,7 @@ impl Replica {
             voter_monitor: VoterMonitor::default(),
             preference: Preference::new(config.metric, config.has_leader_work),
             lease_at_cut_off: None,
-            survivors: None,
-            holders: ephemeral::Holders::default(),
+            survivors: Survivors::default(),
             backing: Backing::new(promise, config.replicas),
             skipped_tokens: 0,
             transfers: Transfers::new(config.relinquish_timeout),
@@ -275,7 +273,7 @@ impl Replica {
             self.leaving_deadline(),
             self.growth_deadline(),
             self.backing.deadline(),
-            self.holders.check_at,
+            self.survivors.deadline(),
             self.ask_pair(Pair::deadline),
             self.lease_clock.deadline(),
             self.held_reads_deadline(),

@@ -8,14 +8,14 @@ use protocol::channel::link::Link;
 use protocol::name::Name;
 use protocol::topic::Topic;
 use protocol::wire::{Body, Hello, PairStatus, Tiebreaker, Write};
-use raft::{MemberChange, NodeKey, Raft, Time};
+use raft::{MemberChange, NodeKey, Time};
 
 use super::split_brain::situation;
 use crate::context::Phase;
 use crate::interface::{Effect, Event, TransferReason};
 use crate::pair::flag::Flag;
 use crate::pair::tiebreak::{self, Owner};
-use crate::pair::{Action, Loss, Pair, PairEvent, Situation};
+use crate::pair::{Action, Pair, PairEvent, Situation};
 use crate::presence::Interest;
 use crate::replica::Replica;
 use crate::trouble::Trouble;
@@ -189,14 +189,6 @@ impl Replica {
         self.with_pair(|pair, node, _| pair.on_flag(node, owner, flag, is_read));
     }
 
-    /// Takes over from a peer that is back without its data, unless this node could not go on anyway.
-    pub(super) fn outlast(&mut self, peer: &Name, loss: Loss) {
-        if self.leaving.is_none() && !self.disk.is_hung() && !self.is_fencing() {
-            let peer = peer.to_string();
-            self.take_over(PairEvent::Outlasts { peer, loss });
-        }
-    }
-
     // Each step. Each part sees what the actions of the one before have changed.
 
     pub(super) fn keep_timed_take_over(&mut self) {
@@ -310,38 +302,6 @@ impl Replica {
                     Event::Pair(PairEvent::GoesAlone { peer, by }),
                 );
             }
-        }
-    }
-
-    /// Goes on as the only voter, with terms and tokens far ahead, and reports that as `event`.
-    pub(super) fn take_over(&mut self, event: PairEvent) {
-        let terms = self.split_brain.take_over_term(&self.situation());
-        self.take_over_above(terms, Event::Pair(event));
-    }
-
-    /// Continues as the only voter, in a term above `terms`.
-    pub(super) fn take_over_above(&mut self, terms: raft::Term, event: Event) {
-        let floor = self.with_split_brain(|split, node, _| split.on_take_over(node));
-        self.skipped_tokens = floor;
-        self.with_pair(|pair, node, _| pair.on_take_over(node, floor));
-        // The last node of `elect` that has the keys need not be a member.
-        let input = match self.log_end_as_survivor().is_some() && self.cx.reaches_broker() {
-            true => raft::Input::TakeOverAs(terms, self.cx.endpoint.name.to_string()),
-            false => raft::Input::TakeOver(terms),
-        };
-        self.go_alone(input, event);
-    }
-
-    /// Has consensus drop the other votes, and reports `event` if it did.
-    fn go_alone(&mut self, input: raft::Input, event: Event) {
-        let configured_at = |node: &Replica| node.cx.raft.as_ref().map(Raft::configuration_index);
-        let before = configured_at(self);
-        self.consensus(input);
-        if configured_at(self) != before {
-            self.split_brain.on_gone_alone();
-            self.voter_monitor.on_voters_changed();
-            self.cx.event(event);
-            self.cx.event(Event::StatusChanged);
         }
     }
 

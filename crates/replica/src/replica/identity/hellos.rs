@@ -45,7 +45,8 @@ impl Replica {
             .lobby
             .evidence
             .on_hello(from, has_keys && !is_foreign);
-        self.note_survivor(from, process, &hello);
+        self.survivors
+            .on_hello(&self.cx, self.backing.census(), from, process, &hello);
         self.on_peer_hello(from, key, &hello);
         let pair = hello.report.as_ref().and_then(|report| report.pair);
         let asked_at = pair.and_then(|pair| pair.asked_at).map(Time);

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use protocol::channel::endpoint::Publish;
-use protocol::leader_record::{LeaderRecord, MAX_HOLDERS, Signed};
-use protocol::name::{Metric, Name};
+use protocol::leader_record::{LeaderRecord, Signed};
+use protocol::name::Metric;
 use protocol::wire::Write;
 use raft::{LeadershipToken, Raft, Role, Term, Time};
 
@@ -97,27 +97,6 @@ impl Replica {
         self.cx.now < self.board.hint.shows_keys_until
     }
 
-    /// The members that hold the state, voters first.
-    pub(crate) fn key_holders(&self) -> Vec<Name> {
-        let Some(configuration) = self.cx.raft.as_ref().map(Raft::configuration) else {
-            return Vec::new();
-        };
-        let learners = configuration
-            .learners
-            .iter()
-            .filter(|(key, name)| !self.has_lost_its_copy(**key, name));
-        let members = configuration
-            .all_voters()
-            .chain(learners.map(|(key, _)| *key));
-        let names = members
-            .filter(|key| !configuration.is_witness(*key))
-            .filter_map(|key| Name::new(configuration.name(key)?).ok());
-        let mut names: Vec<Name> = names.take(MAX_HOLDERS).collect();
-        names.sort_unstable();
-        names.dedup();
-        names
-    }
-
     pub(crate) fn begin_leadership(&mut self) {
         let term = self.cx.term();
         if self.board.hint.led_since.0 == term {
@@ -171,7 +150,7 @@ impl Replica {
                 .filter(|_| shows_keys)
                 .map(Raft::configuration_index),
             holders: (shows_keys && self.cx.storage.is_ephemeral())
-                .then(|| self.key_holders().len()),
+                .then(|| self.survivors.key_holders(&self.cx).len()),
             alone: alone.map(|raft| raft.configuration_index().0),
             unchanged: self
                 .pair
@@ -197,7 +176,7 @@ impl Replica {
             revision: Some(hint.revision),
             cluster_id: self.cluster_id().map(|id| id.to_string()),
             keys_on: if shows_keys {
-                self.key_holders()
+                self.survivors.key_holders(&self.cx)
             } else {
                 Vec::new()
             },

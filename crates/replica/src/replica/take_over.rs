@@ -1,0 +1,179 @@
+//! Lets this node continue as the only voter: on an order, when the other copies have ended, or for the pair.
+
+use bytes::Bytes;
+use protocol::channel::endpoint::Publish;
+use protocol::name::Name;
+use protocol::state::store::Store;
+use protocol::wire::{Body, TakeOver};
+use raft::{LogPosition, Raft};
+
+use crate::context::Phase;
+use crate::formation::evidence::Evidence;
+use crate::interface::{Effect, Event};
+use crate::pair::{Loss, PairEvent};
+use crate::replica::Replica;
+use crate::survivors::{Choice, awaited_by_newcomer};
+use crate::trouble::Trouble;
+
+impl Replica {
+    /// Carries out [`Input::TakeOver`](crate::Input::TakeOver). It does nothing unless the node waits for others.
+    pub(super) fn order_take_over(&mut self) {
+        if self.cx.mode.is_elect() && self.cx.reaches_broker() {
+            self.split_brain.forget_superior();
+            if self.awaits_keys() {
+                // Other nodes wait for the same hint.
+                let cleared = Publish::retained(self.cx.endpoint.topics.leader(), Bytes::new());
+                self.cx.effects.push(Effect::Publish(cleared));
+                self.cx.lobby.evidence = Evidence::default();
+                return;
+            }
+        }
+        let (incarnation, term) = (self.cx.endpoint.incarnation.0, self.cx.term());
+        self.on_take_over(TakeOver { incarnation, term });
+    }
+
+    /// Whether this node has no keys, and waits for the nodes that have them.
+    pub(super) fn awaits_keys(&self) -> bool {
+        let node = self.situation();
+        matches!(
+            self.cx.lobby.standing_trouble(),
+            Some(
+                Trouble::KeysOffline { .. }
+                    | Trouble::KeysOnDisk { .. }
+                    | Trouble::Leaderless { .. }
+            )
+        ) || self.cx.lobby.awaits_founder(self.cx.now)
+            || self.no_quorum().is_some()
+                && node.is_free_of_keys()
+                && node.cluster_has_keys()
+                && !node
+                    .evidence
+                    .peers_with_keys()
+                    .any(|peer| self.cx.presence.get(peer).is_some())
+    }
+
+    pub(super) fn on_take_over(&mut self, order: TakeOver) {
+        let outage = self.no_quorum();
+        let is_meant =
+            order.incarnation == self.cx.endpoint.incarnation.0 && order.term == self.cx.term();
+        if is_meant && outage.is_some() && self.cx.mode.is_elect() && self.cx.reaches_broker() {
+            if !self.is_best_survivor(true) {
+                return;
+            }
+            if let Some(Trouble::NoQuorum { missing, .. }) = &outage
+                && !self.situation().is_free_of_keys()
+            {
+                return self.take_over(PairEvent::GoesAlone {
+                    peer: missing.join(", "),
+                    by: None,
+                });
+            }
+        }
+        self.with_pair(|pair, node, _| pair.on_order(node, order, outage.as_ref()));
+    }
+
+    /// The end of this node's log, if it has keys and could take over.
+    pub(super) fn log_end_as_survivor(&self) -> Option<LogPosition> {
+        let raft = self.cx.raft.as_ref()?;
+        let could = self.cx.mode.is_elect()
+            && !self.cx.is_led()
+            && !self.cx.witness
+            && !self.situation().is_free_of_keys();
+        could.then(|| raft.last())
+    }
+
+    /// Returns whether this node is the one to take over. If not, it asks the others, or `forwards` the order.
+    fn is_best_survivor(&mut self, forwards: bool) -> bool {
+        let unanswered = self.survivors.unanswered(&self.cx, self.backing.census());
+        for (name, key) in &unanswered {
+            self.send_hello(name, *key, true);
+        }
+        let choice = match unanswered.is_empty() {
+            true => self.survivors.choose(&self.cx, self.log_end_as_survivor()),
+            false => Choice::Nobody,
+        };
+        if let (Choice::Other(name, order), true) = (&choice, forwards) {
+            self.cx
+                .endpoint
+                .send_in_lobby(name, &Body::TakeOver(*order));
+        }
+        choice == Choice::ThisNode
+    }
+
+    /// Stops waiting for keys whose ephemeral directories have ended with their processes.
+    pub(super) fn give_up_lost_keys(&mut self) {
+        let is_newcomer = awaited_by_newcomer(&self.cx).is_some();
+        let waits = (is_newcomer
+            || self.voter_monitor.has_lost_quorum() && self.situation().cluster_has_keys())
+            && self.cx.mode.is_elect()
+            && self.cx.phase == Phase::Running
+            && self.cx.reaches_broker()
+            && self.leaving.is_none();
+        if !self.survivors.is_check_due(&self.cx, waits) {
+            return;
+        }
+        // A node with the keys is online, and knows better who else has them.
+        if !is_newcomer && !self.awaits_keys() && self.log_end_as_survivor().is_none() {
+            return;
+        }
+        // Reviving this cluster beside another one with keys would leave a conflict for the operator.
+        if !self
+            .survivors
+            .have_holders_ended(&self.cx, self.backing.census())
+            || self.split_brain.hears_other_keys()
+        {
+            return;
+        }
+        if !is_newcomer && !self.is_best_survivor(false) {
+            return;
+        }
+        if self.awaits_keys() {
+            self.cx.event(Event::HoldersEnded { keeps_keys: false });
+            return self.order_take_over();
+        }
+        // A term ahead of the clock would let fencing tokens fall when all nodes are replaced and the broker has forgotten it.
+        let known = self.split_brain.highest_known(&self.situation()).term;
+        let terms = Store::default().term_at(known, self.cx.wall_clock());
+        self.take_over_above(terms, Event::HoldersEnded { keeps_keys: true });
+    }
+
+    /// Takes over from a peer that is back without its data, unless this node is unable to work.
+    pub(super) fn outlast(&mut self, peer: &Name, loss: Loss) {
+        if self.leaving.is_none() && !self.disk.is_hung() && !self.is_fencing() {
+            let peer = peer.to_string();
+            self.take_over(PairEvent::Outlasts { peer, loss });
+        }
+    }
+
+    /// Continues as the only voter, with terms and tokens far ahead, and reports that as `event`.
+    pub(super) fn take_over(&mut self, event: PairEvent) {
+        let terms = self.split_brain.take_over_term(&self.situation());
+        self.take_over_above(terms, Event::Pair(event));
+    }
+
+    /// Continues as the only voter, in a term above `terms`.
+    pub(super) fn take_over_above(&mut self, terms: raft::Term, event: Event) {
+        let floor = self.with_split_brain(|split, node, _| split.on_take_over(node));
+        self.skipped_tokens = floor;
+        self.with_pair(|pair, node, _| pair.on_take_over(node, floor));
+        // The last node of `elect` that has the keys need not be a member.
+        let input = match self.log_end_as_survivor().is_some() && self.cx.reaches_broker() {
+            true => raft::Input::TakeOverAs(terms, self.cx.endpoint.name.to_string()),
+            false => raft::Input::TakeOver(terms),
+        };
+        self.go_alone(input, event);
+    }
+
+    /// Makes Raft drop the other votes, and reports `event` if it did.
+    pub(super) fn go_alone(&mut self, input: raft::Input, event: Event) {
+        let configured_at = |node: &Replica| node.cx.raft.as_ref().map(Raft::configuration_index);
+        let before = configured_at(self);
+        self.consensus(input);
+        if configured_at(self) != before {
+            self.split_brain.on_gone_alone();
+            self.voter_monitor.on_voters_changed();
+            self.cx.event(event);
+            self.cx.event(Event::StatusChanged);
+        }
+    }
+}
