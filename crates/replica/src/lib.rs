@@ -23,6 +23,7 @@ mod clock;
 pub mod consumer;
 mod context;
 mod disk;
+mod duplicates;
 mod failover;
 mod formation;
 #[cfg(fuzzing)]

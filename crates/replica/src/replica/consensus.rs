@@ -69,7 +69,7 @@ impl Replica {
         };
         self.cx.endpoint.join(formation);
         self.delay_new_role();
-        self.on_leader_known(false);
+        self.duplicates.on_leader_known(&self.cx, false);
         let (key, now) = (self.cx.endpoint.key, self.cx.now);
         let voter = formation.voters.contains_key(&key);
         let empty = durable.entries.is_empty() && durable.snapshot.is_none();
@@ -148,7 +148,8 @@ impl Replica {
                 self.cx.effects.push(Effect::Persist(persist));
             }
             // A node that shares its key with another process sends nothing in consensus.
-            raft::Effect::Broadcast(_) | raft::Effect::Send { .. } if self.is_silent() => {}
+            raft::Effect::Broadcast(_) | raft::Effect::Send { .. }
+                if self.duplicates.is_silent() => {}
             raft::Effect::Broadcast(_) | raft::Effect::Send { .. } if self.stands_back() => {}
             raft::Effect::Broadcast(message) => {
                 if self.cx.leads() && !self.cx.live.is_empty() {
@@ -273,7 +274,7 @@ impl Replica {
         let leader = self.cx.raft.as_ref().and_then(Raft::leader);
         if leader != self.cx.consensus.last_leader {
             self.cx.consensus.last_leader = leader;
-            self.on_leader_known(leader.is_some());
+            self.duplicates.on_leader_known(&self.cx, leader.is_some());
             self.cx
                 .presence
                 .on_leader_changed(leader.is_some(), self.cx.now);

@@ -277,7 +277,8 @@ impl Replica {
         }
         for (name, key, incarnation) in self.cx.endpoint.take_admitted() {
             if key == self.cx.endpoint.key {
-                self.on_duplicate_lives(&name, incarnation);
+                self.duplicates
+                    .on_duplicate_lives(&mut self.cx, &name, incarnation);
             }
             // The leader had to admit us first, and has not kept our requests.
             if self.cx.leader().as_ref() == Some(&name) {
@@ -405,7 +406,8 @@ impl Replica {
         } = incoming;
         if self.cx.endpoint.peers.is_admitted(key, incarnation) {
             self.cx.presence.on_heard(&from, key, incarnation);
-            self.on_same(&from, key, incarnation);
+            self.duplicates
+                .on_message(&mut self.cx, &from, key, incarnation);
             if self.pair.as_ref().is_some_and(Pair::awaits_peer) {
                 self.with_pair(|pair, node, _| pair.on_fresh_frame(node, &from, incarnation));
             }
@@ -437,11 +439,16 @@ impl Replica {
             (Body::Stale(_), _) => {}
             _ if self.cx.phase != Phase::Running => {}
             (Body::Duplicate(duplicate), true) if key == self.cx.endpoint.key => {
-                self.on_duplicate(&from, incarnation, duplicate);
+                if let Some(reason) =
+                    self.duplicates
+                        .on_duplicate(&mut self.cx, &from, incarnation, duplicate)
+                {
+                    self.stop(reason);
+                }
             }
             (Body::Hello(hello), true) => self.on_hello(&from, (key, incarnation), hello),
             (Body::Consensus(_, Some(to)), false) if to != self.cx.endpoint.key => {}
-            (Body::Consensus(..), false) if self.is_silent() => {}
+            (Body::Consensus(..), false) if self.duplicates.is_silent() => {}
             (Body::Consensus(message, _), false) => {
                 if let raft::message::Body::TimeoutNow(_) = message.body {
                     self.hand_over.offered(key);

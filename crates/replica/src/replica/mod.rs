@@ -39,6 +39,7 @@ use raft::{Durable, Lease, Raft, Time};
 use crate::backing::{Backing, Promise};
 use crate::context::{Context, Phase};
 use crate::disk::Disk;
+use crate::duplicates::Duplicates;
 use crate::interface::{
     Backlog, Config, Effect, Environment, Event, Input, StartError, TransferReason,
 };
@@ -52,7 +53,6 @@ use crate::split_brain::{SplitBrain, SummaryCache};
 use crate::survivors::Survivors;
 use crate::trouble::Trouble;
 use crate::voter_monitor::VoterMonitor;
-use identity::duplicates::Duplicates;
 use identity::name_probe::NameProbe;
 use leadership::availability::Preference;
 use leadership::hand_over::HandOverState;
@@ -256,7 +256,8 @@ impl Replica {
             self.roll_call
                 .challenge_deadline(&self.cx)
                 .filter(|_| running && self.can_work()),
-            self.duplicates_deadline()
+            self.duplicates
+                .deadline()
                 .filter(|_| running && self.can_work()),
             self.split_brain.deadline(&self.situation()),
             self.voter_monitor
@@ -454,7 +455,8 @@ impl Replica {
             split.poll_others(node);
             split.ask_for_peer(node);
         });
-        self.check_duplicates();
+        self.duplicates
+            .check(&mut self.cx, self.set_aside.is_some());
         self.roll_call.send_challenges(&mut self.cx);
         for (to, echo) in self.roll_call.take_due_answers(self.cx.now) {
             let answer = Body::RollAnswer(RollAnswer {

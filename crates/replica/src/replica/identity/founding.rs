@@ -35,7 +35,7 @@ impl Replica {
         self.split_brain
             .on_told(bequest.known.revision, bequest.known.term);
         self.cx.lobby.evidence.on_disk = bequest.keys_on_disk;
-        self.duplicates.has_predecessor = bequest.has_predecessor;
+        self.duplicates.set_has_predecessor(bequest.has_predecessor);
         if let Some(promise) = bequest.promise {
             self.backing.inherit(promise.shifted(Time(0), self.cx.now));
         }

@@ -261,7 +261,7 @@ impl Replica {
             (Some(raft), _) => raft.last_index(),
             (None, durable) => last_index(durable?),
         };
-        (!self.has_known_leader()).then_some(last)
+        (!self.duplicates.has_known_leader()).then_some(last)
     }
 
     /// Settles it if one of two processes with one node id is an old copy of the other, and waits for a leader.
@@ -389,7 +389,7 @@ mod tests {
             let (mut here, mut comes) = (copy(7, first), copy(8, second));
             connect(&mut here, 0, Time(0));
             here.step([Input::Tick], idle_at(Time(0) + PROBE_GIVEN_UP));
-            here.on_leader_known(has_led);
+            here.duplicates.on_leader_known(&here.cx, has_led);
             let now = Time(0) + 2 * PROBE_GIVEN_UP;
             let asks = connect(&mut comes, 0, now);
             let answers = hear(&mut here, &asks, now);

@@ -77,7 +77,8 @@ impl Replica {
             // Once a node has known a leader, the term is usually that of its own cluster. But where clusters replace
             // each other, another node's hint may be of a cluster that came and went while this node was cut off.
             let may_be_foreign = self.cx.mode.is_elect() && (term > self.cx.term() || !is_own);
-            let is_from_before = retained && (!self.has_known_leader() || may_be_foreign);
+            let is_from_before =
+                retained && (!self.duplicates.has_known_leader() || may_be_foreign);
             let term = if is_from_before { term } else { Term(0) };
             self.split_brain.on_told(revision, term);
         }

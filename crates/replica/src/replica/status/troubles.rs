@@ -8,6 +8,7 @@ use protocol::channel::link::Link;
 use raft::Time;
 
 use crate::context::Phase;
+use crate::duplicates::wiped;
 use crate::interface::Event;
 use crate::pair::Pair;
 use crate::replica::Replica;
@@ -24,7 +25,7 @@ impl Replica {
             Availability::PartlyFailed => Some(Trouble::WorkPartlyFailed),
             _ => None,
         });
-        troubles.extend(self.wiped());
+        troubles.extend(wiped(&self.cx));
         troubles.extend(self.lost_brokers());
         // Every rollout passes through this state, so it is not logged.
         troubles.extend(self.backing.census().and_then(|it| it.lack_of_spares()));
@@ -52,7 +53,14 @@ impl Replica {
         troubles
             .chain(self.backing.census().and_then(|it| it.trouble()))
             .chain(self.cx.lobby.standing_trouble().cloned())
-            .chain(self.conflict_troubles())
+            .chain(self.duplicates.same_id_trouble())
+            .chain(
+                self.split_brain
+                    .troubles(&self.situation())
+                    .into_iter()
+                    .flatten(),
+            )
+            .chain(self.duplicates.same_name_trouble(&self.cx))
             .chain(self.cancelled_work())
             .chain(self.consumer_troubles())
             .chain(self.room.filling())
