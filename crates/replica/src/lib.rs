@@ -35,6 +35,7 @@ mod pair;
 mod presence;
 mod replica;
 mod roll_call;
+mod server;
 mod service_records;
 mod split_brain;
 mod survivors;
@@ -107,7 +108,8 @@ pub use protocol::wire::{
     Request, RequestError, Save, SavedMeta, Tiebreaker, Transfer, Value, Write, Written, full,
     key_fits, value_fits,
 };
-pub use replica::{KEEP_SESSIONS, RecordLease, Replica, Sizes};
+pub use replica::{KEEP_SESSIONS, Replica, Sizes};
+pub use server::RecordLease;
 pub use service_records::ServiceRecords;
 pub use trouble::{Trouble, Undecided};
 pub use utc::utc;

@@ -170,7 +170,7 @@ impl Context {
     }
 
     /// Whether this node was started with a tiebreaker.
-    fn has_tiebreaker(&self) -> bool {
+    pub(crate) fn has_tiebreaker(&self) -> bool {
         self.endpoint.tiebreaker.is_some()
     }
 

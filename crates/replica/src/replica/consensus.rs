@@ -187,23 +187,20 @@ impl Replica {
             raft::Effect::Restore(snapshot) => {
                 self.restore(&snapshot);
             }
-            raft::Effect::ReadReady { id, .. } => self.answer_read(id),
-            raft::Effect::ReadRefused { id, refusal } => self.refuse_read(id, refusal),
+            raft::Effect::ReadReady { id, .. } => self.answer_reads(id),
+            raft::Effect::ReadRefused { id, refusal } => {
+                self.server.refuse_read(&mut self.cx, id, refusal)
+            }
             raft::Effect::ProposalRefused {
                 client,
                 request,
                 refusal,
             } => {
-                self.room.release(client, request);
                 if client == command::OWN {
                     self.roll_call.on_write_refused(&self.cx, request);
-                    return self.lease_clock.on_expiry_refused(request, self.cx.now);
                 }
-                if self.tasks.owns(client) {
-                    return self.task_refused(request, refusal);
-                }
-                let answer = self.cx.refusal(refusal);
-                self.answer_write(client, request, answer);
+                self.server
+                    .on_proposal_refused(&mut self.cx, client, request, refusal);
             }
             raft::Effect::ChangeDone { id } => self.on_change_done(id),
             raft::Effect::ChangeRefused { id, refusal } => self.on_change_refused(id, refusal),
@@ -229,24 +226,21 @@ impl Replica {
             return;
         }
         let applied = self.cx.store.apply(entry);
-        self.watches.note_changes(&self.cx.store);
-        if let Payload::Command(command) = &entry.payload {
-            self.room.release(command.client, command.request);
-        }
         self.cx.consensus.applied_term = entry.term;
-        if self.cx.leads() && self.cx.is_current() {
-            let answer = applied.as_ref().map(|applied| &applied.answer);
-            self.lease_clock
-                .on_applied(&self.cx.store, entry.term, answer, self.cx.now);
-        }
+        self.server
+            .on_applied(&self.cx, entry, applied.as_ref().map(|it| &it.answer));
         if let Payload::Command(command) = &entry.payload
             && command.client == command::OWN
         {
-            self.lease_clock.on_own_applied(command.request);
             self.with_split_brain(|split, node, _| split.notice_retirement(node));
         }
         if let Some(applied) = applied {
-            self.answer_write(applied.client, applied.request, applied.answer);
+            self.server.answer_write(
+                &mut self.cx,
+                applied.client,
+                applied.request,
+                applied.answer,
+            );
         }
     }
 
@@ -285,10 +279,7 @@ impl Replica {
         } else {
             self.board.hint.published = None;
             self.board.hint.doubtful_until = None;
-            self.serving.clear();
-            self.room.forget();
-            self.tasks_lose_the_lead();
-            self.lease_clock = Default::default();
+            self.server.on_lead_lost(&mut self.cx);
         }
         self.on_leader_changed();
         self.cx.outdated.versions = true;

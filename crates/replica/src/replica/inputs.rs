@@ -81,9 +81,16 @@ impl Replica {
                 }
             }
             Input::Cancel(tokens) => self.cx.requests.cancel(&tokens, self.cx.now),
-            Input::Task(task) => self.begin_task(task),
-            Input::Watch { token, range, from } => self.watch_server().watch(token, range, from),
-            Input::Unwatch(token) => self.watch_server().unwatch(token),
+            Input::Task(task) => {
+                let yields = self.yields();
+                if let Some(input) = self.server.begin_task(&mut self.cx, task, yields) {
+                    self.consensus(input);
+                }
+            }
+            Input::Watch { token, range, from } => {
+                self.server.watches(&mut self.cx).watch(token, range, from)
+            }
+            Input::Unwatch(token) => self.server.watches(&mut self.cx).unwatch(token),
             Input::SetAside(file) => self.set_aside = file,
             Input::Poll => self.poll_nodes(),
             Input::TakeOver => self.order_take_over(),
@@ -485,7 +492,9 @@ impl Replica {
                     .answered_by(reply.number, &from, key, has_namesake);
                 self.cx.on_reply(reply);
             }
-            (Body::Watch(request), false) => self.watch_server().on_watch(&from, request),
+            (Body::Watch(request), false) => {
+                self.server.watches(&mut self.cx).on_watch(&from, request)
+            }
             (Body::SaveRequest(request), false) => {
                 if let Some(input) = self.disk.on_save_request(&mut self.cx, &from, request) {
                     self.consensus(input);

@@ -28,7 +28,7 @@ mod leadership;
 mod lease_policy;
 mod members;
 mod pair;
-mod serve;
+mod requests;
 mod split_brain;
 mod status;
 mod take_over;
@@ -48,6 +48,7 @@ use crate::pair::Pair;
 use crate::presence::PresenceEvent;
 use crate::presence::session_plan::SessionPlan;
 use crate::roll_call::RollCall;
+use crate::server::Server;
 use crate::service_records::ServiceRecords;
 use crate::split_brain::{SplitBrain, SummaryCache};
 use crate::survivors::Survivors;
@@ -61,17 +62,10 @@ use members::Membership;
 use members::autopilot::AutopilotState;
 use members::growth::Growth;
 use members::metric_votes::MetricVotes;
-use serve::Serving;
-use serve::lease_clock::LeaseClock;
-use serve::room::Room;
-use serve::tasks::Tasks;
-use serve::tokens::Tokens;
-use serve::watches::Watches;
 use status::board::StatusBoard;
 use status::paths::Site;
 use status::poll::Poll;
 
-pub use serve::tasks::RecordLease;
 pub use status::consumers::KEEP_SESSIONS;
 pub use status::sizes::Sizes;
 
@@ -79,7 +73,6 @@ pub use status::sizes::Sizes;
 pub struct Replica {
     cx: Context,
     services: ServiceRecords,
-    backlog: Backlog,
     // `identity`
     name_probe: NameProbe,
     duplicates: Duplicates,
@@ -112,12 +105,7 @@ pub struct Replica {
     /// The deadline of a node that is about to stop.
     leaving: Option<Time>,
     // `serve`
-    serving: Serving,
-    lease_clock: LeaseClock,
-    room: Room,
-    tasks: Tasks,
-    tokens: Tokens,
-    watches: Watches,
+    server: Server,
     // `disk`
     disk: Disk,
     // `status`
@@ -161,7 +149,7 @@ impl Replica {
         );
         let mut replica = Replica {
             cx,
-            backlog: Backlog::default(),
+
             name_probe: NameProbe::new(now),
             duplicates: Duplicates::default(),
             split_brain: SplitBrain::new(config.mode, longest_lease),
@@ -185,12 +173,7 @@ impl Replica {
             hand_over: HandOverState::new(config.hand_over, config.follows_clear_changes),
             lease_policy: LeasePolicy::new(&config),
             leaving: None,
-            serving: Serving::default(),
-            lease_clock: LeaseClock::default(),
-            room: Room::default(),
-            tasks: Tasks::default(),
-            tokens: Tokens::default(),
-            watches: Watches::default(),
+            server: Server::default(),
             disk: Disk::new(config.bounds.log_bytes),
             board: StatusBoard::new(config.version.clone(), config.brokers.clone()),
             site: Site::new(config.machine),
@@ -220,16 +203,16 @@ impl Replica {
             backlog,
         } = environment;
         if wall_clock.is_some_and(|shown| self.cx.follow_wall_clock(shown, now)) {
-            self.tokens.on_clock_set();
+            self.server.on_clock_set();
             self.redate_leadership();
         }
         self.cx.now = self.cx.now.max(now);
-        self.backlog = backlog;
+
         self.cx.consensus.ticked = false;
         for input in inputs {
             self.take(input);
         }
-        self.settle();
+        self.settle(backlog);
         std::mem::take(&mut self.cx.effects)
     }
 
@@ -276,14 +259,8 @@ impl Replica {
             self.backing.deadline(),
             self.survivors.deadline(),
             self.ask_pair(Pair::deadline),
-            self.lease_clock.deadline(),
-            self.held_reads_deadline(),
-            self.confirmed_reads_deadline(),
-            self.watches
-                .deadline(&self.cx.store, self.cx.now)
-                .filter(|_| self.cx.has_state()),
+            self.server.deadline(&self.cx),
             self.roll_call.write_deadline(&self.cx, self.can_work()),
-            self.tasks_deadline(),
             self.disk.deadline(&self.cx),
         ];
         deadlines.into_iter().flatten().min()
@@ -292,11 +269,11 @@ impl Replica {
     // The end of a step.
 
     /// Ends a step. Each phase works on the results of the earlier ones, so their order matters.
-    fn settle(&mut self) {
+    fn settle(&mut self, backlog: Backlog) {
         self.pass_time();
         self.update_permissions();
         self.propose();
-        self.serve_applied_state();
+        self.serve_applied_state(backlog);
         self.steer();
         self.follow_presence();
         self.announce();
@@ -322,8 +299,7 @@ impl Replica {
     fn propose(&mut self) {
         self.ask_to_join();
         self.send_requests();
-        self.confirm_reads();
-        self.end_leases();
+        self.advance_reads_and_leases();
         let (can_work, hears_other_cluster) =
             (self.can_work(), self.split_brain.has_foreign_nodes());
         self.roll_call.update_watching(
@@ -337,7 +313,7 @@ impl Replica {
             split.consider_rejoining(node);
             split.consider_refounding(node);
         });
-        self.see_to_tasks();
+        self.advance_tasks();
         let proposals = std::mem::take(&mut self.cx.consensus.proposals);
         match proposals.is_empty() {
             false => self.consensus(raft::Input::Propose(proposals)),
@@ -347,13 +323,11 @@ impl Replica {
     }
 
     /// Answers reads and watches, which must see all that this step has applied.
-    fn serve_applied_state(&mut self) {
+    fn serve_applied_state(&mut self, backlog: Backlog) {
         if let Some(input) = self.disk.compact(&mut self.cx) {
             self.consensus(input);
         }
-        self.room.update_level(&self.cx.store);
-        self.answer_confirmed_reads();
-        self.watch_server().serve();
+        self.server.serve_applied_state(&mut self.cx, backlog);
         self.disk.forget_export(&self.cx);
     }
 

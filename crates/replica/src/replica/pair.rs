@@ -224,7 +224,7 @@ impl Replica {
     /// Metrics that differ decide by themselves who leads.
     fn may_hand_over_to(&self, key: NodeKey) -> bool {
         self.hand_over.is_allowed()
-            && !self.lease_clock.has_doubtful_claim(&self.cx.store)
+            && !self.server.has_doubtful_claim(&self.cx)
             && self.metric_of(key) == Some(self.own_rank())
             && !self.is_stopping(key)
             && self.may_change_voters()

@@ -5,7 +5,6 @@ use std::time::Duration;
 use protocol::channel::endpoint::Publish;
 use protocol::leader_record::{LeaderRecord, Signed};
 use protocol::name::Metric;
-use protocol::wire::Write;
 use raft::{LeadershipToken, Raft, Role, Term, Time};
 
 use crate::context::Phase;
@@ -84,18 +83,12 @@ impl Replica {
         }
     }
 
-    /// This write is proposed next. The broker learns of a first key before the write can be acknowledged.
-    pub(crate) fn announce_keys(&mut self, write: &Write) {
-        if write.may_store_user_key() {
-            self.board.hint.shows_keys_until = self.cx.now + KEYS_LINGER;
-        }
-    }
-
     fn hint_shows_keys(&mut self) -> bool {
         if !self.situation().is_free_of_keys() {
             self.board.hint.shows_keys_until = self.cx.now + KEYS_LINGER;
         }
-        self.cx.now < self.board.hint.shows_keys_until
+        let proposed = self.server.key_proposed_at().map(|at| at + KEYS_LINGER);
+        Some(self.cx.now) < proposed.max(Some(self.board.hint.shows_keys_until))
     }
 
     pub(crate) fn begin_leadership(&mut self) {
@@ -128,7 +121,11 @@ impl Replica {
             }
             self.board.hint.doubtful_until = None;
         }
-        self.note_given_tokens();
+        self.split_brain
+            .on_told(self.cx.store.token_floor(), Term(0));
+        if let Some(revision) = self.server.revision_to_announce(&self.cx) {
+            self.split_brain.on_told(revision, Term(0));
+        }
         let shows_keys = self.hint_shows_keys();
         // A leader that has had no answer yet may have missed another cluster's hint, and with it the highest term.
         let is_unheard = self.cx.mode.is_elect() && self.split_brain.passed_heartbeat().is_none();

@@ -56,7 +56,7 @@ impl Replica {
             leases: self.cx.store.leases().len(),
             locks,
             lock_entries,
-            watches: self.watches.len(),
+            watches: self.server.watch_count(),
         }
     }
 }

@@ -63,7 +63,7 @@ impl Replica {
             .chain(self.duplicates.same_name_trouble(&self.cx))
             .chain(self.cancelled_work())
             .chain(self.consumer_troubles())
-            .chain(self.room.filling())
+            .chain(self.server.trouble())
             .chain(self.disk.troubles())
             .chain(self.board.config_problem.clone().map(Trouble::Config))
             .chain(self.pair_troubles().into_iter().flatten())

@@ -1,20 +1,15 @@
-//! Tasks that a node does as the leader, or not at all.
+//! Runs the requests of clients that know nothing of the cluster, either as the leader or not at all.
 //!
-//! A client that knows nothing of the cluster asks any node that listens, and that may be a leader that was
-//! paused, has been replaced, and works through what came meanwhile. So:
+//! Such a client asks whichever node listens. That may be a replaced leader that wakes from a pause, so:
 //!
-//! - nothing is answered and nothing done before a quorum has confirmed, after the task came, that this
-//!   node still leads;
-//! - a write is proposed here, in the term that was confirmed, or never. It is not sent to another
-//!   leader: that one would do it late, over newer writes, and may have been asked as well;
-//! - what reached the broker before this leadership began is left to the leader before, which may have
-//!   done it;
-//! - a write that can be told from others leaves a record, as long as copies of it may arrive, at this
-//!   leader or the next: a copy is answered with what the first came to.
+//! - Nothing is done until a quorum has confirmed the leader, after the task arrived.
+//! - A write is proposed in the confirmed term or never. It is not forwarded, because the next leader could apply it late,
+//!   over newer writes, or may have got it too.
+//! - A request that reached the broker before this leadership began is left to the previous leader, which may have done it.
+//! - A write with an id leaves a record for as long as copies of it can arrive. A copy gets the first result.
 //!
-//! A record is a key under a lease, put by the same entry as the write. The leader looks for it in its own
-//! state: by the time that a quorum has confirmed it, that holds whatever earlier leaders committed, and
-//! no other node writes in its term. Every build that has leases reads, keeps and ends such keys.
+//! A record is a key under a lease, stored by the same entry as the write. A confirmed leader can look it up locally,
+//! because it has all that earlier leaders committed, and no other node writes in its term.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -25,11 +20,12 @@ use protocol::wire::{Answer, Write, command};
 use raft::{ClientId, Raft, ReadId, Refusal, RequestNumber, Term, Time};
 
 use crate::client::requests::Token;
+use crate::context::Context;
 use crate::interface::{Effect, LeaderTask, RECORD_BYTES, TaskEnd, Work, WriteId, record_key};
-use crate::replica::Replica;
-use crate::replica::serve::room::Fits;
+use crate::server::Server;
+use crate::server::capacity::Fits;
 
-/// How soon to propose again what the leader had no room for.
+/// The pause before a write that did not fit is tried again.
 const SOON: Duration = Duration::from_millis(30);
 
 /// How many tasks there may be at once.
@@ -37,13 +33,13 @@ const MAX_TASKS: usize = 4_096;
 
 /// The tasks under way.
 #[derive(Default)]
-pub(crate) struct Tasks {
+pub(super) struct Tasks {
     tasks: BTreeMap<Token, Task>,
     confirming: BTreeMap<ReadId, Token>,
     /// Writes that are confirmed, in order, and when to propose them.
     ready: VecDeque<Token>,
     propose_at: Option<Time>,
-    /// The commands that are proposed, and of which it is not known yet what became of them.
+    /// The proposed commands whose result is not known yet.
     proposed: BTreeMap<RequestNumber, Proposed>,
     records: Option<RecordLease>,
     session: Session,
@@ -100,23 +96,22 @@ impl RecordLease {
     }
 }
 
-/// The session under which commands are logged. Each is proposed once, so that nothing of it is ever
-/// repeated.
+/// The client session of the tasks. Each command is proposed only once.
 #[derive(Default)]
 struct Session {
     client: Option<ClientId>,
     /// The client that the cluster has forgotten: its commands may still be in the log.
     former: Option<ClientId>,
     next: RequestNumber,
-    /// The cluster has it.
+    /// The cluster knows this client.
     known: bool,
-    /// How far the log had come before its first command.
+    /// The commit index before its first command.
     begun: raft::Index,
 }
 
 impl Tasks {
-    /// Whether it is a command of a task.
-    pub(crate) fn owns(&self, client: ClientId) -> bool {
+    /// Whether a command of this client belongs to a task.
+    pub(super) fn owns(&self, client: ClientId) -> bool {
         let Session {
             client: own,
             former,
@@ -125,7 +120,7 @@ impl Tasks {
         own == Some(client) || former == Some(client)
     }
 
-    /// Whether a write of this name is in the log, or may be: a copy waits for what comes of it.
+    /// Whether a write with this id may be in the log. A copy waits for its result.
     fn is_under_way(&self, write_id: WriteId) -> bool {
         self.proposed.values().any(|proposed| match proposed.what {
             Command::Write(_, Some(other)) => other.may_be(write_id),
@@ -133,7 +128,7 @@ impl Tasks {
         })
     }
 
-    fn mark_of(&self, token: Token) -> Option<WriteId> {
+    fn write_id_of(&self, token: Token) -> Option<WriteId> {
         match self.tasks.get(&token)?.work {
             Work::Write { write_id, .. } => write_id,
             Work::Recall { write_id, .. } => Some(write_id),
@@ -141,7 +136,7 @@ impl Tasks {
         }
     }
 
-    /// Whether such a write is yet to be proposed.
+    /// Whether a task with this write has yet to be proposed.
     fn is_asked_for(&self, write_id: WriteId) -> bool {
         let asks = |task: &Task| match &task.work {
             Work::Write {
@@ -158,18 +153,26 @@ impl Tasks {
     }
 }
 
-impl Replica {
-    pub(crate) fn begin_task(&mut self, task: LeaderTask) {
+impl Server {
+    /// Accepts a task, and returns the read that confirms this leader. A leader that `yields` to another cluster
+    /// accepts none.
+    pub(crate) fn begin_task(
+        &mut self,
+        cx: &mut Context,
+        task: LeaderTask,
+        yields: bool,
+    ) -> Option<raft::Input> {
         let LeaderTask {
             token,
             work,
             since,
             until,
         } = task;
-        let leads = self.cx.leads() && !self.cx.witness && !self.yields();
-        let is_ours = since >= self.cx.consensus.leads_since && self.cx.now < until;
+        let leads = cx.leads() && !cx.witness && !yields;
+        let is_ours = since >= cx.consensus.leads_since && cx.now < until;
         if !leads || !is_ours || self.tasks.tasks.len() >= MAX_TASKS {
-            return self.task_ended(token, TaskEnd::NotLeader);
+            report_end(cx, token, TaskEnd::NotLeader);
+            return None;
         }
         let task = Task {
             work,
@@ -177,38 +180,34 @@ impl Replica {
             confirmed_in: None,
         };
         self.tasks.tasks.insert(token, task);
-        let id = self.serving.next_read();
+        let id = self.next_read();
         self.tasks.confirming.insert(id, token);
-        self.consensus(raft::Input::Read(id));
+        Some(raft::Input::Read(id))
     }
 
-    fn task_ended(&mut self, token: Token, end: TaskEnd) {
-        self.cx.effects.push(Effect::TaskDone { token, end });
-    }
-
-    fn end_task(&mut self, token: Token, end: TaskEnd) {
-        let write_id = self.tasks.mark_of(token);
+    fn end_task(&mut self, cx: &mut Context, token: Token, end: TaskEnd) {
+        let write_id = self.tasks.write_id_of(token);
         if self.tasks.tasks.remove(&token).is_none() {
             return;
         }
-        // The answer that nothing was done has to stay true: copies of the write are not done either.
+        // The answer that nothing was done must stay true, so the copies of the write fail too.
         if let (
             Some(write_id),
             TaskEnd::Busy | TaskEnd::Leased | TaskEnd::Full(_) | TaskEnd::Refused(_),
         ) = (write_id, &end)
         {
             let tokens = self.tasks.tasks.keys().copied();
-            let copies = tokens.filter(|other| self.tasks.mark_of(*other) == Some(write_id));
+            let copies = tokens.filter(|other| self.tasks.write_id_of(*other) == Some(write_id));
             for copy in copies.collect::<Vec<_>>() {
                 self.tasks.tasks.remove(&copy);
-                self.task_ended(copy, end.clone());
+                report_end(cx, copy, end.clone());
             }
         }
-        self.task_ended(token, end);
+        report_end(cx, token, end);
     }
 
-    /// Ends what was not proposed. If it is the copy of a write that was, that one is done, or may be yet.
-    fn give_up(&mut self, token: Token) {
+    /// Ends a task that was not proposed. If it is a copy of a proposed write, it reports what is known of that.
+    fn give_up(&mut self, cx: &mut Context, token: Token) {
         let work = self.tasks.tasks.get(&token).map(|task| &task.work);
         let end = match work {
             Some(
@@ -220,84 +219,95 @@ impl Replica {
                 | Work::Recall { key, write_id },
             ) => match self.tasks.is_under_way(*write_id) {
                 true => Some(TaskEnd::Unknown),
-                false => self.done_before(key, *write_id),
+                false => done_before(cx, key, *write_id),
             },
             _ => None,
         };
-        self.end_task(token, end.unwrap_or(self.end_of_unproposed(token)));
+        self.end_task(cx, token, end.unwrap_or(self.end_of_unproposed(cx, token)));
     }
 
     /// Only a leader without a successor can tell that nothing was done: a late copy of the request goes to the next
     /// one. With lease reads a node is confirmed even while its successor waits for the lease.
-    fn end_of_unproposed(&self, token: Token) -> TaskEnd {
+    fn end_of_unproposed(&self, cx: &Context, token: Token) -> TaskEnd {
         let task = self.tasks.tasks.get(&token);
-        let is_same_term = task.is_some_and(|task| task.confirmed_in == Some(self.cx.term()));
-        let raft = self.cx.raft.as_ref();
+        let is_same_term = task.is_some_and(|task| task.confirmed_in == Some(cx.term()));
+        let raft = cx.raft.as_ref();
         let has_lease_reads = raft.is_some_and(|raft| raft.configuration().settings.lease_reads);
-        match has_lease_reads || !(self.cx.leads() && is_same_term) {
+        match has_lease_reads || !(cx.leads() && is_same_term) {
             true => TaskEnd::Unknown,
             false => TaskEnd::Busy,
         }
     }
 
-    /// A quorum has confirmed that this node leads, or it has not. True if that was for a task.
-    pub(super) fn task_confirmed(&mut self, id: ReadId, leads: bool) -> bool {
+    /// Raft has answered a read, and this node still `leads` or not. Returns whether the read belonged to a task.
+    pub(super) fn task_confirmed(&mut self, cx: &mut Context, id: ReadId, leads: bool) -> bool {
         let Some(token) = self.tasks.confirming.remove(&id) else {
             return false;
         };
-        let term = self.cx.term();
+        let term = cx.term();
         let Some(task) = self.tasks.tasks.get_mut(&token) else {
             return true;
         };
         if !leads {
-            self.end_task(token, TaskEnd::NotLeader);
+            self.end_task(cx, token, TaskEnd::NotLeader);
             return true;
         }
         let end = match &task.work {
             Work::Confirm => TaskEnd::Confirmed,
-            Work::Range(range) => TaskEnd::Range(self.cx.store.range(range)),
+            Work::Range(range) => TaskEnd::Range(cx.store.range(range)),
             Work::Members => TaskEnd::Members {
-                members: self.cx.members(),
+                members: cx.members(),
                 term,
-                metric: self.cx.metric,
+                metric: cx.metric,
             },
             Work::Write { .. } | Work::Recall { .. } => {
                 task.confirmed_in = Some(term);
                 self.tasks.ready.push_back(token);
-                self.tasks.propose_again(self.cx.now);
+                self.tasks.propose_again(cx.now);
                 return true;
             }
         };
-        self.end_task(token, end);
+        self.end_task(cx, token, end);
         true
     }
 
-    /// Proposes the writes that are confirmed, and ends what has had its time.
-    pub(crate) fn see_to_tasks(&mut self) {
-        self.expire_tasks();
-        if self.tasks.propose_at.is_none_or(|at| self.cx.now < at) {
-            return;
-        }
+    pub(crate) fn has_tasks_to_propose(&self, now: Time) -> bool {
+        self.tasks.propose_at.is_some_and(|at| at <= now)
+    }
+
+    /// Proposes the writes that a quorum has confirmed.
+    pub(crate) fn propose_tasks(
+        &mut self,
+        cx: &mut Context,
+        told_revision: u64,
+        are_claims_frozen: bool,
+    ) {
         self.tasks.propose_at = None;
-        let older_build = match self.cx.is_mixed() {
-            true => self.cx.older_build(),
+        let older_build = match cx.is_mixed() {
+            true => cx.older_build(),
             false => None,
         };
         for token in std::mem::take(&mut self.tasks.ready) {
             match &older_build {
-                Some(why) => self.end_task(token, TaskEnd::Refused(why.clone())),
-                None => self.propose_task(token),
+                Some(why) => self.end_task(cx, token, TaskEnd::Refused(why.clone())),
+                None => self.propose_task(cx, told_revision, are_claims_frozen, token),
             }
         }
     }
 
-    fn propose_task(&mut self, token: Token) {
+    fn propose_task(
+        &mut self,
+        cx: &mut Context,
+        told_revision: u64,
+        are_claims_frozen: bool,
+        token: Token,
+    ) {
         let Some(task) = self.tasks.tasks.get(&token) else {
             return;
         };
         // The voters that confirmed us may have elected a successor, which has done other writes since.
-        if !self.cx.leads() || task.confirmed_in != Some(self.cx.term()) {
-            return self.give_up(token);
+        if !cx.leads() || task.confirmed_in != Some(cx.term()) {
+            return self.give_up(cx, token);
         }
         let (key, transaction, write_id) = match &task.work {
             Work::Write {
@@ -313,109 +323,73 @@ impl Replica {
             if self.tasks.is_under_way(write_id) {
                 return self.tasks.ready.push_back(token);
             }
-            if let Some(end) = self.done_before(&key, write_id) {
-                return self.end_task(token, end);
+            if let Some(end) = done_before(cx, &key, write_id) {
+                return self.end_task(cx, token, end);
             }
             if transaction.is_none() && self.tasks.is_asked_for(write_id) {
                 return self.tasks.ready.push_back(token);
             }
         }
         let Some(transaction) = transaction else {
-            return self.end_task(token, TaskEnd::Busy);
+            return self.end_task(cx, token, TaskEnd::Busy);
         };
-        if matches!(&task.work, Work::Write { unleased, .. } if self.cx.store.has_leased_key(unleased))
-        {
-            return self.end_task(token, TaskEnd::Leased);
+        if matches!(&task.work, Work::Write { unleased, .. } if cx.store.has_leased_key(unleased)) {
+            return self.end_task(cx, token, TaskEnd::Leased);
         }
         let mut write = Write::Transaction(transaction);
-        if write.may_begin_claim() && self.are_claims_frozen() {
-            return self.end_task(token, TaskEnd::Busy);
+        if write.may_begin_claim() && are_claims_frozen {
+            return self.end_task(cx, token, TaskEnd::Busy);
         }
         let records = write_id.map_or(0, |write_id| write_id.record_keys().count());
-        let is_known_again = records == 0
-            || self
-                .room
-                .fits_record(&self.cx.store, records * RECORD_BYTES);
-        let bytes = match self
-            .room
-            .fits(&self.cx.store, self.cx.is_current(), None, &write)
-        {
+        let is_known_again =
+            records == 0 || self.capacity.fits_record(&cx.store, records * RECORD_BYTES);
+        let bytes = match self.capacity.fits(&cx.store, cx.is_current(), None, &write) {
             Fits::Yes(bytes) if is_known_again => bytes,
-            Fits::No(limit) => return self.end_task(token, TaskEnd::Full(limit)),
+            Fits::No(limit) => return self.end_task(cx, token, TaskEnd::Full(limit)),
             // Records go after a minute.
             Fits::Yes(_) | Fits::NotYet => {
                 self.tasks.ready.push_back(token);
-                return self.tasks.propose_again(self.cx.now + SOON);
+                return self.tasks.propose_again(cx.now + SOON);
             }
         };
         if let (Some(write_id), Write::Transaction(transaction)) = (write_id, &mut write) {
-            let Some(lease) = self.lease_for_records(records) else {
+            let Some(lease) = self.lease_for_records(cx, records) else {
                 return self.tasks.ready.push_back(token);
             };
             transaction.then.extend(write_id.records(true, lease));
             transaction.otherwise.extend(write_id.records(false, lease));
         }
-        self.prepare_token(&write);
-        self.announce_keys(&write);
-        self.propose_for_tasks(Command::Write(token, write_id), write, bytes);
+        self.prepare_write(cx, told_revision, &write);
+        self.propose_for_tasks(cx, Command::Write(token, write_id), write, bytes);
     }
 
-    /// The result of an earlier copy of the write, if there was one.
-    fn done_before(&self, key: &Bytes, write_id: WriteId) -> Option<TaskEnd> {
-        let names = [Some(write_id.name), write_id.other_name]
-            .into_iter()
-            .flatten();
-        let records = names.filter_map(|name| self.cx.store.pair(&record_key(name)));
-        let record = records.max_by_key(|record| record.modified)?;
-        // A record of another write that has the same name says nothing of this one.
-        let applied = write_id.recorded(&record.value)?;
-        Some(TaskEnd::Written {
-            applied,
-            revision: match applied {
-                true => record.modified,
-                false => self.cx.store.revision(),
-            },
-            found: self.without_value(key),
-            results: Vec::new(),
-            repeated: true,
-        })
-    }
-
-    fn without_value(&self, key: &Bytes) -> RangeReading {
-        self.cx
-            .store
-            .range(&RangeRequest::keys(KeyRange::Key(key.clone())))
-    }
-
-    /// The lease for so many more records; `None`: it is being granted.
-    fn lease_for_records(&mut self, more: usize) -> Option<LeaseId> {
-        let (now, since) = (self.cx.now, self.cx.consensus.leads_since);
+    /// Returns a lease with room for `more` records, or proposes a new one.
+    fn lease_for_records(&mut self, cx: &mut Context, more: usize) -> Option<LeaseId> {
+        let (now, since) = (cx.now, cx.consensus.leads_since);
         let records = self.tasks.records.as_mut().filter(|it| it.since >= since);
         if let Some(lease) = records.and_then(|records| records.take(more, now)) {
             return Some(lease);
         }
-        let term = self.cx.term();
+        let term = cx.term();
         let mut proposed = self.tasks.proposed.values();
         let is_grant = |p: &Proposed| p.term == term && matches!(p.what, Command::Grant);
         if !proposed.any(is_grant) {
             let ttl_ms = RecordLease::TTL.as_millis() as u64;
-            self.propose_for_tasks(Command::Grant, Write::Grant { ttl_ms }, 0);
+            self.propose_for_tasks(cx, Command::Grant, Write::Grant { ttl_ms }, 0);
         }
         None
     }
 
-    /// Proposes a command that makes the state larger by so many bytes at most.
-    fn propose_for_tasks(&mut self, what: Command, write: Write, bytes: usize) {
-        let term = self.cx.term();
-        let commit_index = self.cx.raft.as_ref().map(Raft::commit_index);
+    /// Proposes a command that adds at most `bytes` to the state.
+    fn propose_for_tasks(&mut self, cx: &mut Context, what: Command, write: Write, bytes: usize) {
+        let term = cx.term();
+        let commit_index = cx.raft.as_ref().map(Raft::commit_index);
         let session = &mut self.tasks.session;
         let client = match session.client {
             Some(client) => client,
             None => {
                 session.begun = session.begun.max(commit_index.unwrap_or_default());
-                *session
-                    .client
-                    .insert(ClientId(self.cx.endpoint.nonces.draw()))
+                *session.client.insert(ClientId(cx.endpoint.nonces.draw()))
             }
         };
         session.next = session.next.next();
@@ -423,19 +397,25 @@ impl Replica {
         let oldest = self.tasks.proposed.keys().next().copied();
         let settled = session.known.then(|| oldest.unwrap_or(number));
         let command = command::command(client, number, settled, Some(begun), write);
-        self.propose_write(command, bytes);
+        self.propose_write(cx, command, bytes);
         self.tasks.proposed.insert(number, Proposed { term, what });
     }
 
     /// A command of a task is applied. That may be after this node has lost the lead.
-    pub(super) fn task_applied(&mut self, client: ClientId, number: RequestNumber, answer: Answer) {
+    pub(super) fn task_applied(
+        &mut self,
+        cx: &mut Context,
+        client: ClientId,
+        number: RequestNumber,
+        answer: Answer,
+    ) {
         let Some(Proposed { what, .. }) = self.tasks.proposed.remove(&number) else {
             return;
         };
-        self.tasks.propose_again(self.cx.now);
+        self.tasks.propose_again(cx.now);
         let session = &mut self.tasks.session;
         match answer {
-            // The command was proposed once, and refused: it is proposed anew, in another session.
+            // The command had no effect, so it is proposed again in a new session.
             Answer::SessionForgotten(at) if session.client == Some(client) => {
                 *session = Session {
                     client: None,
@@ -444,18 +424,18 @@ impl Replica {
                     begun: at,
                     next: session.next,
                 };
-                return self.not_proposed(what);
+                return self.requeue(what);
             }
-            Answer::SessionForgotten(_) => return self.not_proposed(what),
+            Answer::SessionForgotten(_) => return self.requeue(what),
             _ => session.known |= session.client == Some(client),
         }
         let token = match (what, &answer) {
             (Command::Write(token, _), _) => token,
             (Command::Grant, Answer::Granted(grant)) => {
-                self.tasks.records = Some(RecordLease::new(grant.lease, self.cx.now));
+                self.tasks.records = Some(RecordLease::new(grant.lease, cx.now));
                 return;
             }
-            (Command::Grant, _) => return self.refuse_marked(),
+            (Command::Grant, _) => return self.refuse_identified_writes(cx),
         };
         let end = match answer {
             Answer::Transacted(done) => {
@@ -466,7 +446,7 @@ impl Replica {
                 TaskEnd::Written {
                     applied: done.succeeded,
                     revision: done.revision,
-                    found: self.without_value(key),
+                    found: without_value(cx, key),
                     results: done.results,
                     repeated: false,
                 }
@@ -474,40 +454,45 @@ impl Replica {
             // A client has ended the lease of the records.
             Answer::NoSuchLease => {
                 self.tasks.records = None;
-                return self.not_proposed(what);
+                return self.requeue(what);
             }
             Answer::Full(limit) => TaskEnd::Full(limit),
             Answer::Refused(why) => TaskEnd::Refused(why),
             Answer::Busy => TaskEnd::Busy,
             _ => TaskEnd::Unknown,
         };
-        self.end_task(token, end);
+        self.end_task(cx, token, end);
     }
 
-    /// No lease for records is to be had: what would need one is not done.
-    fn refuse_marked(&mut self) {
+    /// No lease for records was granted, so the writes that need one fail.
+    fn refuse_identified_writes(&mut self, cx: &mut Context) {
         for token in std::mem::take(&mut self.tasks.ready) {
-            match self.tasks.mark_of(token) {
+            match self.tasks.write_id_of(token) {
                 None => self.tasks.ready.push_back(token),
-                Some(_) => self.give_up(token),
+                Some(_) => self.give_up(cx, token),
             }
         }
     }
 
     /// A command of a task did not get into the log.
-    pub(crate) fn task_refused(&mut self, number: RequestNumber, refusal: Refusal) {
+    pub(super) fn task_refused(
+        &mut self,
+        cx: &mut Context,
+        number: RequestNumber,
+        refusal: Refusal,
+    ) {
         let Some(Proposed { what, .. }) = self.tasks.proposed.remove(&number) else {
             return;
         };
         if let (Refusal::TooLarge { limit }, Command::Write(token, _)) = (refusal, what) {
             let why = format!("a change has at most {limit} bytes");
-            return self.end_task(token, TaskEnd::Refused(why));
+            return self.end_task(cx, token, TaskEnd::Refused(why));
         }
-        self.not_proposed(what);
-        self.tasks.propose_again(self.cx.now + SOON);
+        self.requeue(what);
+        self.tasks.propose_again(cx.now + SOON);
     }
 
-    fn not_proposed(&mut self, what: Command) {
+    fn requeue(&mut self, what: Command) {
         if let Command::Write(token, _) = what
             && self.tasks.tasks.contains_key(&token)
         {
@@ -515,16 +500,16 @@ impl Replica {
         }
     }
 
-    /// This node does not lead any more: what was not proposed is not done, and what was may be.
-    pub(crate) fn tasks_lose_the_lead(&mut self) {
+    /// This node has lost the lead. The writes that it has proposed may still be committed, and the others never are.
+    pub(super) fn abandon_tasks(&mut self, cx: &mut Context) {
         self.tasks.records = None;
         for token in std::mem::take(&mut self.tasks.ready) {
-            self.give_up(token);
+            self.give_up(cx, token);
         }
     }
 
-    fn expire_tasks(&mut self) {
-        let now = self.cx.now;
+    pub(crate) fn expire_tasks(&mut self, cx: &mut Context) {
+        let now = cx.now;
         let tasks = self.tasks.tasks.iter();
         let late: Vec<Token> = tasks
             .filter(|(_, task)| task.until <= now)
@@ -545,18 +530,18 @@ impl Replica {
                 continue;
             };
             match (proposed.contains(&token), task.confirmed_in) {
-                (true, _) => self.end_task(token, TaskEnd::Unknown),
-                (false, Some(_)) => self.give_up(token),
-                (false, None) => self.end_task(token, TaskEnd::NotLeader),
+                (true, _) => self.end_task(cx, token, TaskEnd::Unknown),
+                (false, Some(_)) => self.give_up(cx, token),
+                (false, None) => self.end_task(cx, token, TaskEnd::NotLeader),
             }
         }
-        self.forget_proposed();
+        self.forget_proposed(cx);
     }
 
-    /// Forgets commands of earlier leaderships that no task waits for. Those of this one stay, since copies
-    /// of them may come as long as it lasts.
-    fn forget_proposed(&mut self) {
-        let leading = self.cx.leads().then(|| self.cx.term());
+    /// Forgets the commands of earlier terms that no task waits for. Those of this term stay, since copies may still
+    /// arrive.
+    fn forget_proposed(&mut self, cx: &Context) {
+        let leading = cx.leads().then(|| cx.term());
         let Tasks {
             tasks,
             ready,
@@ -571,7 +556,7 @@ impl Replica {
         });
     }
 
-    pub(crate) fn tasks_deadline(&self) -> Option<Time> {
+    pub(super) fn tasks_deadline(&self) -> Option<Time> {
         let tasks = self.tasks.tasks.values();
         let until = tasks.map(|task| task.until).min();
         let propose_at = self
@@ -580,4 +565,34 @@ impl Replica {
             .filter(|_| !self.tasks.ready.is_empty());
         [until, propose_at].into_iter().flatten().min()
     }
+}
+
+fn report_end(cx: &mut Context, token: Token, end: TaskEnd) {
+    cx.effects.push(Effect::TaskDone { token, end });
+}
+
+/// The result of an earlier copy of the write, if there was one.
+fn done_before(cx: &Context, key: &Bytes, write_id: WriteId) -> Option<TaskEnd> {
+    let names = [Some(write_id.name), write_id.other_name]
+        .into_iter()
+        .flatten();
+    let records = names.filter_map(|name| cx.store.pair(&record_key(name)));
+    let record = records.max_by_key(|record| record.modified)?;
+    // The record may belong to another write with the same name.
+    let applied = write_id.recorded(&record.value)?;
+    Some(TaskEnd::Written {
+        applied,
+        revision: match applied {
+            true => record.modified,
+            false => cx.store.revision(),
+        },
+        found: without_value(cx, key),
+        results: Vec::new(),
+        repeated: true,
+    })
+}
+
+fn without_value(cx: &Context, key: &Bytes) -> RangeReading {
+    cx.store
+        .range(&RangeRequest::keys(KeyRange::Key(key.clone())))
 }

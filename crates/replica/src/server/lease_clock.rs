@@ -1,50 +1,51 @@
-//! When a lease ends: the leader's clock says so, an entry of the log makes it so.
+//! Expires leases. The leader's clock decides when, and an entry in the log ends them.
 //!
-//! The holder of a lease counts from when it *asked* for it, and the leader from when it *answers*, so
-//! the holder's reckoning ends first. Three things keep that true:
+//! A holder counts its lease from when it asked, and the leader from when it answered, so the holder's time ends first.
+//! Three rules keep that true:
 //!
-//! - a keep-alive is answered only after a quorum confirmed this leader, like a read, so that no
-//!   leader that has been replaced promises anything. (A sole voter knows that without asking, and so does the leader
-//!   of a pair with a fence: `pair/missing.rs`.)
-//! - a new leader gives every lease its whole time again, from when it has applied an entry of its
-//!   own term. Whatever the one before it promised was asked for earlier. (With lease reads the one
-//!   before may answer until then, and no longer.)
-//! - once the end of a lease is proposed, it is not kept alive any more.
+//! - A keep-alive is answered only after a quorum has confirmed the leader, so a replaced leader renews nothing. A sole
+//!   voter needs no confirmation, and neither does the leader of a pair with a fence (`pair/missing.rs`).
+//! - A new leader gives every lease its whole time again, once it has applied an entry of its own term. All renewals of
+//!   its predecessor were requested before that, also with lease reads.
+//! - A lease is not renewed once its end has been proposed.
 //!
-//! Thousands of leases may be due together. One entry ends some of them, and the next is proposed once that is
-//! applied: if many were applied in one step, changes would leave the history before any watch is told of them.
+//! Thousands of leases may expire together. One entry ends a batch, and the next waits until that is applied. Otherwise
+//! their changes could leave the history before any watch has seen them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use protocol::state::leases::Leases;
 use protocol::state::store::Store;
-use protocol::state::{LeaseId, LeaseStatus};
-use protocol::wire::Answer;
+use protocol::state::{LeaseGrant, LeaseId, LeaseStatus};
+use protocol::wire::{Answer, Write};
 use raft::{RequestNumber, Term, Time};
 
-/// How many leases one entry ends at most, and with how many keys; a lease with more ends alone.
+use crate::context::Context;
+use crate::server::Server;
+
+/// The most leases and keys that one entry ends. A lease with more keys ends alone.
 const BATCH: usize = 256;
 const BATCH_KEYS: usize = 1_000;
 
-/// How soon an end that could not be proposed is proposed again.
+/// The pause before a refused expiry is proposed again.
 const AGAIN: Duration = Duration::from_millis(30);
 
-/// Until when leases live, as the leader counts.
+/// The deadlines of all leases, on the leader's clock.
 #[derive(Default)]
-pub(crate) struct LeaseClock {
-    /// In which term it counts; `None`: we do not lead, or have applied nothing of our term.
+pub(super) struct LeaseClock {
+    /// The term in which the clock runs. `None` until this node leads and has applied an entry of its term.
     term: Option<Term>,
     deadlines: BTreeMap<LeaseId, Time>,
     order: BTreeSet<(Time, LeaseId)>,
     ending: Option<Ending>,
-    /// Leases with claims that are due while no claim may begin: their end would let the next in the queue in.
+    /// Expired leases with claims that are kept while claims are frozen, since their end would admit the next waiter.
     postponed: BTreeSet<LeaseId>,
     /// Leases with claims from before this term that have not been kept alive in it.
     inherited: BTreeSet<LeaseId>,
 }
 
-/// Leases whose end is proposed: it may be in the log until the command was refused.
+/// Leases whose end has been proposed, and the number of that command.
 struct Ending {
     by: RequestNumber,
     leases: BTreeSet<LeaseId>,
@@ -60,7 +61,7 @@ impl LeaseClock {
         self.order.insert((deadline, lease));
     }
 
-    /// Forgets leases that ended before their time, once they are as many as the others.
+    /// Drops the deadlines of revoked leases, once they outnumber the others.
     fn tidy(&mut self, leases: &Leases) {
         if self.deadlines.len() <= 2 * leases.len() + BATCH {
             return;
@@ -75,7 +76,7 @@ impl LeaseClock {
         });
     }
 
-    /// The leases whose time is over, as many as one entry ends; they are counted no more.
+    /// Removes and returns one batch of expired leases.
     fn due(&mut self, leases: &Leases, now: Time) -> BTreeSet<LeaseId> {
         let (mut due, mut keys) = (BTreeSet::new(), 0);
         while due.len() < BATCH
@@ -99,7 +100,7 @@ impl LeaseClock {
         ending.is_some_and(|ending| ending.leases.contains(&lease))
     }
 
-    /// A command of the leader is not in the log: if it was to end leases, they end later.
+    /// If the refused command was to end leases, they expire again at `at`.
     fn end_later(&mut self, refused: RequestNumber, at: Time) {
         if let Some(ending) = self.ending.take_if(|ending| ending.by == refused) {
             for lease in ending.leases {
@@ -109,7 +110,7 @@ impl LeaseClock {
     }
 
     /// The leader has applied an entry of its own term, which starts the clock or may grant a lease.
-    pub(crate) fn on_applied(
+    pub(super) fn on_applied(
         &mut self,
         store: &Store,
         term: Term,
@@ -135,13 +136,7 @@ impl LeaseClock {
         self.tidy(store.leases());
     }
 
-    /// Whether a claim may be that of a process which is gone. The next leader would give it its whole time again.
-    pub(crate) fn has_doubtful_claim(&self, store: &Store) -> bool {
-        let mut inherited = self.inherited.iter();
-        inherited.any(|lease| store.holds_claim(*lease))
-    }
-
-    pub(super) fn prolong(&mut self, lease: LeaseId, ttl_ms: u64, now: Time) {
+    fn prolong(&mut self, lease: LeaseId, ttl_ms: u64, now: Time) {
         if !self.is_ending(lease) {
             let deadline = now + Duration::from_millis(ttl_ms);
             self.set(lease, deadline);
@@ -163,7 +158,7 @@ impl LeaseClock {
     }
 
     /// Takes the leases whose time is over. Returns `None` if there is nothing to end, or an end is under way.
-    pub(super) fn take_due(&mut self, store: &Store, now: Time) -> Option<BTreeSet<LeaseId>> {
+    fn take_due(&mut self, store: &Store, now: Time) -> Option<BTreeSet<LeaseId>> {
         if self.term.is_none() || self.ending.is_some() {
             return None;
         }
@@ -171,17 +166,13 @@ impl LeaseClock {
         (!due.is_empty() || !self.postponed.is_empty()).then_some(due)
     }
 
-    pub(super) fn on_expiry_proposed(&mut self, by: RequestNumber, leases: BTreeSet<LeaseId>) {
-        self.ending = Some(Ending { by, leases });
-    }
-
     /// Whether the clock runs in this term, and the lease's end has not been proposed.
-    pub(super) fn may_prolong(&self, lease: LeaseId, term: Term) -> bool {
+    fn may_prolong(&self, lease: LeaseId, term: Term) -> bool {
         self.term == Some(term) && !self.is_ending(lease)
     }
 
     /// While claims are frozen they end only all together, so that no waiting one begins.
-    pub(super) fn postpone_claims(
+    fn postpone_claims(
         &mut self,
         due: &mut BTreeSet<LeaseId>,
         store: &Store,
@@ -200,21 +191,57 @@ impl LeaseClock {
         }
     }
 
-    /// A command of a leader was applied. While leases are ending, all that is applied is of this one's own term.
-    pub(crate) fn on_own_applied(&mut self, number: RequestNumber) {
+    /// A leader's own command was applied. While leases are ending, it can only be one of this term.
+    pub(super) fn on_own_applied(&mut self, number: RequestNumber) {
         let ending = &mut self.ending;
         ending.take_if(|ending| ending.by == number);
     }
 
     /// A command of our own did not get into the log.
-    pub(crate) fn on_expiry_refused(&mut self, number: RequestNumber, now: Time) {
+    pub(super) fn on_expiry_refused(&mut self, number: RequestNumber, now: Time) {
         self.end_later(number, now + AGAIN);
     }
 
-    pub(crate) fn deadline(&self) -> Option<Time> {
+    pub(super) fn deadline(&self) -> Option<Time> {
         let LeaseClock { order, ending, .. } = self;
         let first = order.first().filter(|_| ending.is_none());
         first.map(|(at, _)| *at)
+    }
+}
+
+impl Server {
+    /// Gives a lease its whole time again. Fails if its end has been proposed, or the clock does not run in this term.
+    pub(crate) fn renew(&mut self, cx: &Context, grant: LeaseGrant) -> bool {
+        let may_renew = self.lease_clock.may_prolong(grant.lease, cx.term());
+        if may_renew {
+            self.lease_clock.prolong(grant.lease, grant.ttl_ms, cx.now);
+        }
+        may_renew
+    }
+
+    /// Takes the leases to pass to [`Server::end_leases`]. Returns `None` if there is nothing to do.
+    pub(crate) fn take_expired(&mut self, cx: &Context) -> Option<BTreeSet<LeaseId>> {
+        self.lease_clock.take_due(&cx.store, cx.now)
+    }
+
+    pub(crate) fn end_leases(
+        &mut self,
+        cx: &mut Context,
+        mut leases: BTreeSet<LeaseId>,
+        are_claims_frozen: bool,
+    ) {
+        self.lease_clock
+            .postpone_claims(&mut leases, &cx.store, are_claims_frozen, cx.now);
+        if !leases.is_empty() {
+            let by = cx.propose_own(Write::Expire(leases.iter().copied().collect()));
+            self.lease_clock.ending = Some(Ending { by, leases });
+        }
+    }
+
+    /// Whether a claim may belong to a process that is gone. The next leader would give it its whole time again.
+    pub(crate) fn has_doubtful_claim(&self, cx: &Context) -> bool {
+        let mut inherited = self.lease_clock.inherited.iter();
+        inherited.any(|lease| cx.store.holds_claim(*lease))
     }
 }
 

@@ -1,19 +1,15 @@
-//! Room in the state: a write that does not fit is refused before it is logged.
+//! Refuses a write that would not fit into the state, before it is logged.
 //!
-//! What an entry does is the same at every member, of whatever build: it counts all keys and values against
-//! [`Bounds::state_bytes`](crate::Bounds::state_bytes), and that cannot change while one cluster runs two
-//! builds. What is *proposed* is for the leader alone to decide. So the leader looks first:
+//! Every member applies an entry against the same limit, [`Bounds::state_bytes`](crate::Bounds::state_bytes), which
+//! cannot change during a rolling upgrade. The leader alone decides what it proposes, so it applies stricter rules:
 //!
-//! - a write that would not fit is answered `Full` and leaves nothing in the log, once a quorum has
-//!   confirmed this leader: one that has been replaced may not know that there is room again;
-//! - the users' keys may take [`Bounds::user_bytes`](crate::Bounds::user_bytes). The rest is kept for keys of
-//!   the cluster (locks, elections, barriers, groups, records of requests), so that a full state stops no
-//!   coordination. Records are kept for a minute each, and may take half of it;
-//! - what is proposed and not yet applied counts as if it were there. Where that alone leaves no room the
-//!   answer is `Busy`, for it may come to nothing.
+//! - A write that does not fit is answered with `Full`, but only after a quorum has confirmed the leader. A replaced
+//!   leader may not know that there is room again.
+//! - Users' keys may take [`Bounds::user_bytes`](crate::Bounds::user_bytes). The rest is reserved for locks, elections,
+//!   barriers, groups and records of requests, so that a full state stops no coordination. Records may take half of it.
+//! - Proposed writes count as if they were applied. If only they leave no room, the answer is `Busy`, since they may fail.
 //!
-//! A copy of a request that was done, or is under way, is no new write: it is answered with what came of the
-//! first.
+//! A retry of a finished or pending request is no new write, and gets the first attempt's result.
 
 use std::collections::BTreeMap;
 
@@ -27,20 +23,20 @@ use raft::{ClientId, RequestNumber};
 
 use crate::trouble::Trouble;
 
-/// How many digits a counter has at most, with its sign.
+/// The most characters of a counter, with its sign.
 const NUMBER: usize = 20;
 
-/// From how full on an operator is told, in percent of what users' keys may take.
-const TOLD_AT: [u8; 2] = [80, 95];
+/// The fill levels that are reported, in percent of the room for users' keys.
+const WARN_AT: [u8; 2] = [80, 95];
 
-/// How far it must be below that before the trouble has ended, in percent.
+/// How many percent the state must fall below a level to end its report.
 const SLACK: u8 = 5;
 
 /// The room that proposed writes will take, and the fill level that the state has reached.
 #[derive(Default)]
-pub(crate) struct Room {
+pub(super) struct Capacity {
     /// By how much a proposed write that is not applied yet may make the state larger.
-    promised: BTreeMap<(ClientId, RequestNumber), usize>,
+    reserved: BTreeMap<(ClientId, RequestNumber), usize>,
     total: usize,
     level: Option<u8>,
 }
@@ -56,28 +52,28 @@ pub(super) enum Fits {
     No(u64),
 }
 
-impl Room {
-    pub(super) fn promise(&mut self, write: (ClientId, RequestNumber), bytes: usize) {
+impl Capacity {
+    pub(super) fn reserve(&mut self, write: (ClientId, RequestNumber), bytes: usize) {
         if bytes > 0 {
-            let before = self.promised.insert(write, bytes);
+            let before = self.reserved.insert(write, bytes);
             self.total = self.total + bytes - before.unwrap_or(0);
         }
     }
 
     /// Frees the room of a write that is applied, or will not be.
-    pub(crate) fn release(&mut self, client: ClientId, request: RequestNumber) {
-        let bytes = self.promised.remove(&(client, request));
+    pub(super) fn release(&mut self, client: ClientId, request: RequestNumber) {
+        let bytes = self.reserved.remove(&(client, request));
         self.total -= bytes.unwrap_or(0);
     }
 
-    /// Another leads.
-    pub(crate) fn forget(&mut self) {
-        self.promised.clear();
+    /// This node has lost the lead.
+    pub(super) fn clear(&mut self) {
+        self.reserved.clear();
         self.total = 0;
     }
 
-    /// Whether the state has room for a write, of which copies may have come before under the same number
-    /// if it has one. What it says of no room is right if this node leads.
+    /// Whether a write fits. `number` identifies a request that may be a retry. [`Fits::No`] is reliable only if this
+    /// node still leads.
     pub(super) fn fits(
         &self,
         store: &Store,
@@ -86,12 +82,12 @@ impl Room {
         write: &Write,
     ) -> Fits {
         let bounds = store.bounds();
-        let (bytes, promised) = (store.bytes(), self.total);
-        let most = most(write);
-        if bytes + promised + most <= bounds.user_bytes() {
+        let (bytes, reserved) = (store.bytes(), self.total);
+        let most = max_growth(write);
+        if bytes + reserved + most <= bounds.user_bytes() {
             return Fits::Yes(most);
         }
-        // Else what earlier leaders committed may still be to come.
+        // Entries of earlier leaders may still change the size.
         if !is_current {
             return Fits::NotYet;
         }
@@ -107,12 +103,12 @@ impl Room {
         match more {
             0 => Fits::Yes(0),
             _ if bytes + more > limit => Fits::No(limit as u64),
-            _ if bytes + promised + more > limit => Fits::NotYet,
+            _ if bytes + reserved + more > limit => Fits::NotYet,
             _ => Fits::Yes(more),
         }
     }
 
-    /// Whether there is room to remember one more request, of so many bytes.
+    /// Whether a request's record of this size fits.
     pub(super) fn fits_record(&self, store: &Store, bytes: usize) -> bool {
         let bounds = store.bounds();
         let most = bounds.user_bytes().midpoint(bounds.state_bytes);
@@ -120,24 +116,24 @@ impl Room {
     }
 
     /// Records the fill level that the state has reached, or has not yet left.
-    pub(crate) fn update_level(&mut self, store: &Store) {
+    pub(super) fn update_level(&mut self, store: &Store) {
         let level = self.level;
         let (bytes, most) = (store.bytes(), store.bounds().user_bytes());
         let reached = |step: &u8| {
             let slack = if level >= Some(*step) { SLACK } else { 0 };
             100 * bytes >= usize::from(step - slack) * most && bytes > 0
         };
-        self.level = TOLD_AT.into_iter().rev().find(reached);
+        self.level = WARN_AT.into_iter().rev().find(reached);
     }
 
-    pub(crate) fn filling(&self) -> Option<Trouble> {
+    pub(super) fn filling(&self) -> Option<Trouble> {
         let percent = self.level?;
         Some(Trouble::Filling { percent })
     }
 }
 
-/// By how many bytes a write makes a state larger at most, whatever stands there.
-fn most(write: &Write) -> usize {
+/// An upper bound on the bytes that a write adds to any state.
+fn max_growth(write: &Write) -> usize {
     let pair = |key: &Bytes, value: usize| key.len() + value + PAIR_OVERHEAD;
     let action = |action: &Action| match action {
         Action::Put { key, value, .. } => pair(key, value.len()),

@@ -1,0 +1,109 @@
+//! Keeps the fencing tokens of claims rising.
+//!
+//! A node cannot know that its disk is an old image or a restored backup. Before a leader logs a claim, it therefore
+//! raises its revision above what the clock and the broker report, and announces the new revision afterwards. The
+//! numbers are in `state/tokens.rs` of the `protocol` crate.
+
+use std::time::Duration;
+
+use protocol::state::reserved::TOKEN_FLOOR;
+use protocol::state::tokens::MARGIN;
+use protocol::wire::{Ancestry, Write};
+use raft::{Index, Raft, Term, Time};
+
+use crate::context::Context;
+use crate::server::Server;
+
+/// The shortest time between two announcements. The margin covers the tokens in between.
+const ANNOUNCE_GAP: Duration = Duration::from_secs(1);
+
+#[derive(Default)]
+pub(super) struct Tokens {
+    /// The term in which the revision has been compared with the clock.
+    clock_checked_in: Term,
+    /// The term and the last entry of the newest skip.
+    skipped: (Term, Index),
+    /// The entries of the first and the last claim that have not been announced.
+    unannounced: Option<(Index, Index)>,
+    announce_at: Time,
+}
+
+impl Server {
+    /// If this write makes a claim, proposes any skip of revisions that must precede it in the same append.
+    pub(super) fn prepare_token(&mut self, cx: &mut Context, told_revision: u64, write: &Write) {
+        if !write.makes_claim() {
+            return;
+        }
+        if self.may_skip_revisions(cx) {
+            self.skip_revisions(cx, told_revision);
+        }
+        let index = proposed_index(cx) + 1;
+        let first = self
+            .tokens
+            .unannounced
+            .map_or(index, |(first, _)| first.min(index));
+        self.tokens.unannounced = Some((first, index));
+    }
+
+    /// The floor in the state has to be the newest in the log, since a skip writes it again.
+    fn may_skip_revisions(&self, cx: &Context) -> bool {
+        let (term, index) = self.tokens.skipped;
+        let is_under_way = term == cx.term() && index > cx.store.applied();
+        cx.consensus.applied_term == cx.term() && !is_under_way
+    }
+
+    fn skip_revisions(&mut self, cx: &mut Context, told_revision: u64) {
+        let (term, revision) = (cx.term(), cx.store.revision());
+
+        let is_due = self.tokens.clock_checked_in != term || told_revision > revision;
+        if !is_due || !cx.all_speak(Write::RAISE_VERSION) {
+            return;
+        }
+        self.tokens.clock_checked_in = term;
+        let clock = cx.wall_clock().filter(|_| may_follow_clock(cx));
+        let by_clock = clock.and_then(|clock| cx.store.token_at(clock));
+        let target = match by_clock.map(|token| token.max(revision)) {
+            Some(token) if token >= told_revision => token,
+            _ if told_revision > revision => told_revision + MARGIN,
+            _ => return,
+        };
+        let clock = by_clock.and(clock);
+        for write in Write::skip_revisions(target, cx.store.token_floor(), clock) {
+            cx.propose_own(write);
+        }
+        self.tokens.skipped = (term, proposed_index(cx));
+    }
+
+    /// The wall clock was stepped, so the next claim compares the revision with it again.
+    pub(crate) fn on_clock_set(&mut self) {
+        self.tokens.clock_checked_in = Term(0);
+    }
+
+    /// Returns the revision for the leader's hint, if claims have been applied that the hint does not cover yet.
+    pub(crate) fn revision_to_announce(&mut self, cx: &Context) -> Option<u64> {
+        let (first, last) = self.tokens.unannounced?;
+        let applied = cx.store.applied();
+        if applied < first || cx.now < self.tokens.announce_at {
+            return None;
+        }
+        self.tokens.unannounced = (applied < last).then_some((last, last));
+        self.tokens.announce_at = cx.now + ANNOUNCE_GAP;
+        Some(cx.store.revision())
+    }
+}
+
+/// The first two releases cannot apply a skip, so a cluster that they may have created does not follow the clock.
+fn may_follow_clock(cx: &Context) -> bool {
+    let is_new = cx.lobby.formation().is_some_and(|formation| {
+        let is_founder = formation.voters.contains_key(&cx.endpoint.key);
+        let is_restored = matches!(formation.ancestry(), Ancestry::Restored(_));
+        is_restored || (is_founder && cx.consensus.started_empty)
+    });
+    is_new || cx.has_tiebreaker() || cx.store.pair(TOKEN_FLOOR).is_some()
+}
+
+/// The index that the newest proposal of this step is going to have.
+fn proposed_index(cx: &Context) -> Index {
+    let last = cx.raft.as_ref().map_or(Index(0), Raft::last_index);
+    last + cx.consensus.proposals.len() as u64
+}
