@@ -17,6 +17,7 @@
 //!
 //! The `service` and `integrations` crates build on this one.
 
+mod announcer;
 mod backing;
 mod client;
 mod clock;
@@ -46,6 +47,7 @@ mod utc;
 mod voter_monitor;
 mod work;
 
+pub use announcer::KEEP_SESSIONS;
 pub use backing::MAX_REPLICAS;
 pub use client::requests::Token;
 pub use client::{
@@ -108,7 +110,7 @@ pub use protocol::wire::{
     Request, RequestError, Save, SavedMeta, Tiebreaker, Transfer, Value, Write, Written, full,
     key_fits, value_fits,
 };
-pub use replica::{KEEP_SESSIONS, Replica, Sizes};
+pub use replica::{Replica, Sizes};
 pub use server::RecordLease;
 pub use service_records::ServiceRecords;
 pub use trouble::{Trouble, Undecided};

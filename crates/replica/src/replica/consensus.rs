@@ -68,7 +68,7 @@ impl Replica {
             return;
         };
         self.cx.endpoint.join(formation);
-        self.delay_new_role();
+        self.announcer.delay_new_role(&mut self.cx);
         self.duplicates.on_leader_known(&self.cx, false);
         let (key, now) = (self.cx.endpoint.key, self.cx.now);
         let voter = formation.voters.contains_key(&key);
@@ -275,10 +275,9 @@ impl Replica {
             self.cx.requests.on_new_leader(self.cx.now);
         }
         if self.cx.role() == Some(Role::Leader) {
-            self.begin_leadership();
+            self.announcer.on_leading(&mut self.cx);
         } else {
-            self.board.hint.published = None;
-            self.board.hint.doubtful_until = None;
+            self.announcer.on_lead_lost();
             self.server.on_lead_lost(&mut self.cx);
         }
         self.on_leader_changed();

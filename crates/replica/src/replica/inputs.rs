@@ -29,12 +29,12 @@ impl Replica {
                 addresses,
                 is_local,
             } => {
-                self.set_broker_local(link, is_local);
+                self.announcer.set_broker_local(link, is_local);
                 if let Some(pair) = &mut self.pair {
                     pair.set_broker_addresses(link, addresses);
                 }
             }
-            Input::BrokerFailed(link, cause) => self.set_broker_refusal(link, cause),
+            Input::BrokerFailed(link, cause) => self.announcer.set_broker_refusal(link, cause),
             Input::DirectAddresses(addresses) => self.cx.set_direct_addresses(addresses),
             Input::DirectPeers(peers) => self.cx.direct.peers = Some(peers),
             Input::DirectNeighbours(nodes) => self.cx.set_direct_neighbours(nodes.into_iter()),
@@ -62,7 +62,7 @@ impl Replica {
                 self.with_pair(|pair, node, _| pair.on_notes_written(node, is_durable));
             }
             Input::Disk(trouble) => self.disk.set_warning(trouble),
-            Input::ConfigProblem(problem) => self.board.config_problem = problem,
+            Input::ConfigProblem(problem) => self.config_problem = problem,
             Input::Request {
                 token,
                 operation,
@@ -92,7 +92,7 @@ impl Replica {
             }
             Input::Unwatch(token) => self.server.watches(&mut self.cx).unwatch(token),
             Input::SetAside(file) => self.set_aside = file,
-            Input::Poll => self.poll_nodes(),
+            Input::Poll => self.announcer.start_poll(&self.cx),
             Input::TakeOver => self.order_take_over(),
             Input::SetTags(tags) => self.cx.tags = tags,
             Input::SetRelinquishTimeout(timeout) => self.set_relinquish_timeout(timeout),
@@ -111,9 +111,7 @@ impl Replica {
             Input::SetKeys(ring) => {
                 self.cx.endpoint.set_ring(ring);
                 self.on_pair_session(false);
-                // The birth that stands on the broker is to be read under the new key.
-                self.board.published = None;
-                self.board.hint.published = None;
+                self.announcer.on_keys_changed();
             }
             Input::Shutdown => self.shut_down(),
             Input::Tick => {}
@@ -150,14 +148,9 @@ impl Replica {
             self.cx.lobby.listen_anew();
             self.split_brain.on_reconnected(self.cx.now);
             self.lease_policy.on_reconnected();
-            if let Some(raft) = self.cx.raft.as_ref().filter(|raft| raft.leads()) {
-                self.board.hint.doubtful_until =
-                    Some(self.cx.now + raft.configuration().settings.lease());
-            }
         }
         self.cx.endpoint.has_several |= session.link != Link::FIRST;
-        self.board.hint.published = None;
-        self.board.next_at = self.cx.now;
+        self.announcer.on_connected(&self.cx, was_cut_off);
         self.probe();
         self.cx.announce_addresses();
         if self.cx.phase == Phase::Running {
@@ -179,7 +172,7 @@ impl Replica {
     }
 
     fn on_disconnected(&mut self, link: Link) {
-        self.board.born.close(link);
+        self.announcer.on_disconnected(link);
         self.cx.lobby.on_cut_off(link);
         let lease = self.lease_after_disconnect();
         if !self.cx.live.close(link) {
@@ -223,7 +216,7 @@ impl Replica {
                 return Err(Refused::Topic);
             }
             if !retained {
-                self.site
+                self.announcer
                     .on_flag(node == self.cx.endpoint.name, self.cx.now);
             }
             self.on_flag(&node, payload, retained);
@@ -244,7 +237,7 @@ impl Replica {
         self.cx.limit_handshakes(&topic);
         let received = self.cx.endpoint.receive(&topic, payload, self.cx.now);
         if matches!(received, Ok(_) | Err(Refused::Replayed)) {
-            self.site.on_frame(over, &topic, self.cx.now);
+            self.announcer.on_frame(over, &topic, self.cx.now);
             self.note_meeting(over, &topic);
         }
         if let (Ok(_), Topic::Broadcast { from }) = (&received, &topic)
@@ -312,7 +305,7 @@ impl Replica {
         if payload.is_empty() {
             // An MQTT client removed a retained status: if it was ours, it is put back.
             if ours {
-                self.put_status_back();
+                self.announcer.restore_status(&self.cx);
             }
             return Ok(());
         }
@@ -325,13 +318,13 @@ impl Replica {
         if is_foreign {
             self.note_member(node, foreign_role.as_deref(), retained);
         }
-        self.note_other_key(node, foreign_role);
+        self.announcer.note_other_key(&self.cx, node, foreign_role);
         let claim = match parsed {
             Ok(claim) => claim,
             Err(refused) => {
                 // Any other message in our status's place hides us from nodes that come later.
                 if ours {
-                    self.put_status_back();
+                    self.announcer.restore_status(&self.cx);
                 } else if self.was_tagged_before(node, payload) {
                     self.cx.presence.suspect(node, self.cx.now);
                 }
@@ -365,7 +358,7 @@ impl Replica {
             let is_live = self.cx.endpoint.incarnation == incarnation
                 && self.cx.live.contains(claim.session());
             if !(claim.is_online() && (is_live || retained)) {
-                self.put_status_back();
+                self.announcer.restore_status(&self.cx);
             } else if is_live {
                 self.cx.lobby.on_allowed(claim.session().link);
                 self.cx.lobby.on_own_status(self.cx.now);
@@ -441,7 +434,8 @@ impl Replica {
                     direct_peers,
                     report: report.map(|report| *report),
                 };
-                self.on_polled(from, facts, consumers.unwrap_or_default());
+                self.announcer
+                    .on_polled(&self.cx, from, facts, consumers.unwrap_or_default());
             }
             (Body::Stale(_), _) => {}
             _ if self.cx.phase != Phase::Running => {}

@@ -25,17 +25,21 @@ mod inputs;
 
 mod leadership;
 
+mod announce;
 mod lease_policy;
 mod members;
 mod pair;
 mod requests;
+mod sizes;
 mod split_brain;
 mod status;
 mod take_over;
+mod troubles;
 
-use protocol::wire::{Body, RollAnswer};
+use protocol::wire::{Body, Problem, RollAnswer};
 use raft::{Durable, Lease, Raft, Time};
 
+use crate::announcer::Announcer;
 use crate::backing::{Backing, Promise};
 use crate::context::{Context, Phase};
 use crate::disk::Disk;
@@ -62,12 +66,8 @@ use members::Membership;
 use members::autopilot::AutopilotState;
 use members::growth::Growth;
 use members::metric_votes::MetricVotes;
-use status::board::StatusBoard;
-use status::paths::Site;
-use status::poll::Poll;
 
-pub use status::consumers::KEEP_SESSIONS;
-pub use status::sizes::Sizes;
+pub use sizes::Sizes;
 
 /// One node of a cluster, as a pure state machine.
 pub struct Replica {
@@ -109,9 +109,9 @@ pub struct Replica {
     // `disk`
     disk: Disk,
     // `status`
-    board: StatusBoard,
-    site: Site,
-    poll: Poll,
+    announcer: Announcer,
+    /// The runtime's last complaint about the configuration file.
+    config_problem: Option<Problem>,
     /// The troubles at the end of the last step.
     reported_troubles: Vec<Trouble>,
 }
@@ -175,9 +175,8 @@ impl Replica {
             leaving: None,
             server: Server::default(),
             disk: Disk::new(config.bounds.log_bytes),
-            board: StatusBoard::new(config.version.clone(), config.brokers.clone()),
-            site: Site::new(config.machine),
-            poll: Poll::default(),
+            announcer: Announcer::new(&config),
+            config_problem: None,
             reported_troubles: Vec::new(),
             services: config.services,
         };
@@ -204,7 +203,7 @@ impl Replica {
         } = environment;
         if wall_clock.is_some_and(|shown| self.cx.follow_wall_clock(shown, now)) {
             self.server.on_clock_set();
-            self.redate_leadership();
+            self.announcer.on_clock_set(&self.cx);
         }
         self.cx.now = self.cx.now.max(now);
 
@@ -229,12 +228,11 @@ impl Replica {
             .lobby
             .deadline()
             .filter(|_| running && self.can_work());
-        let status = self.status_is_due().then_some(self.board.next_at);
+
         let deadlines = [
             probing,
             lobby,
-            status,
-            self.board.role_at.filter(|at| running && *at > self.cx.now),
+            self.announcer.status_deadline(&self.cx, &self.condition()),
             self.cx.raft.as_ref().and_then(Raft::next_deadline),
             self.roll_call
                 .challenge_deadline(&self.cx)
@@ -251,7 +249,7 @@ impl Replica {
                 false => self.cx.requests.expiry(),
             },
             self.probe_deadline(),
-            self.poll_deadline(),
+            self.announcer.poll_deadline(),
             self.hand_over_deadline(),
             self.autopilot_deadline(),
             self.leaving_deadline(),
@@ -382,9 +380,12 @@ impl Replica {
         self.cx.update_limits();
         self.cx.update_broadcast_version();
         self.update_sources();
-        self.keep_polling();
+        if self.announcer.keep_polling(&mut self.cx, &self.roll_call) {
+            self.test_paths();
+        }
         self.report_troubles();
-        self.publish_status();
+        let condition = self.condition();
+        self.announcer.publish_status(&mut self.cx, &condition);
         self.publish_leader();
         self.cx.flush_publishes();
     }
@@ -435,7 +436,11 @@ impl Replica {
         for (to, echo) in self.roll_call.take_due_answers(self.cx.now) {
             let answer = Body::RollAnswer(RollAnswer {
                 echo,
-                birth: self.birth(),
+                birth: self.announcer.signed_status(
+                    &self.cx,
+                    &self.condition(),
+                    self.cx.live.any(),
+                ),
             });
             self.cx.endpoint.call(Some(&to), &answer);
         }

@@ -78,7 +78,7 @@ impl Replica {
         }
         self.cx.lobby.on_forbidden(link, topic);
         if self.cx.lobby.is_auto() && self.cx.lobby.formation().is_none() {
-            self.put_status_back();
+            self.announcer.restore_status(&self.cx);
         }
     }
 

@@ -70,6 +70,10 @@ impl Preference {
             false => metric,
         }
     }
+
+    pub(crate) fn work(&self) -> &WorkSummary {
+        &self.work
+    }
 }
 
 fn can_work(metric: Metric, interest: Interest) -> bool {
@@ -104,7 +108,7 @@ impl Replica {
         (self.preference.interest, self.preference.is_outdated) = (interest, true);
         if interest == Interest::Stopping {
             // The successor has to know before it gets the lead.
-            self.board.next_at = self.cx.now;
+            self.announcer.skip_status_gap(self.cx.now);
         }
         self.cx.outdated.rank = true;
     }

@@ -1,22 +1,13 @@
-//! Reports a node's status to operators and to other MQTT clients.
-//!
-//! This file assembles the status that a node returns on request, and `troubles.rs` lists its
-//! current problems. `board.rs` and `hint.rs` maintain the retained status and `leader` messages on
-//! the broker. `poll.rs` collects the statuses of the other nodes.
+//! Assembles the status that a node returns on request. `troubles.rs` lists its problems.
 
-pub(super) mod board;
-pub(super) mod consumers;
-pub(super) mod hint;
-pub(super) mod paths;
-pub(super) mod poll;
-pub(super) mod sizes;
-mod troubles;
+use std::collections::BTreeSet;
 
-use protocol::wire::{NodeFacts, NodeStatus};
+use protocol::wire::{ConsumerStatus, NodeFacts, NodeStatus, Problem};
 
 use crate::context::Phase;
-use crate::presence::ActiveNode;
+use crate::presence::{ActiveNode, Condition};
 use crate::replica::Replica;
+use crate::trouble::Trouble;
 
 impl Replica {
     /// All nodes that are online, this one among them, by name.
@@ -37,7 +28,7 @@ impl Replica {
         nodes
     }
 
-    /// How the node is.
+    /// The state of this node.
     pub fn status(&self) -> NodeStatus {
         let raft = self.cx.raft.as_ref();
         let voters = raft.map(|raft| raft.configuration().voters.values().cloned().collect());
@@ -55,7 +46,7 @@ impl Replica {
             revision: self.cx.store.revision(),
             voters: voters.unwrap_or_default(),
             is_leader: self.is_leader_at(self.cx.now),
-            version: self.board.version.clone(),
+            version: self.announcer.version().to_owned(),
             incarnation: self.cx.endpoint.incarnation.0,
             keys: Some(self.cx.endpoint.ring.ids()).filter(|ids| !ids.is_empty()),
             trouble: self.trouble(),
@@ -64,11 +55,16 @@ impl Replica {
 
     /// This node's answer to a status request.
     pub(crate) fn facts(&self) -> NodeFacts {
+        let troubles = self.troubles();
+        let problems = troubles
+            .iter()
+            .map(Trouble::problem)
+            .chain(self.missing_vote());
         NodeFacts {
             status: self.status(),
             pair: self.pair_status(),
             direct_peers: self.cx.direct.peers.clone(),
-            report: Some(self.report()),
+            report: Some(self.announcer.report(&self.cx, problems.collect())),
         }
     }
 
@@ -83,7 +79,7 @@ impl Replica {
             && self.cx.has_voter_with_own_name()
         {
             true => "learner",
-            false => self.condition().role,
+            false => self.cx.role_name(),
         }
     }
 
@@ -91,5 +87,58 @@ impl Replica {
     fn trouble(&self) -> Option<String> {
         let texts = self.troubles().into_iter().map(|it| it.to_string());
         texts.reduce(|all, next| format!("{all}; also, {next}"))
+    }
+
+    /// What this node says of itself in its retained status.
+    pub(super) fn condition(&self) -> Condition {
+        // The founder of a new cluster has to start above the terms that any of its nodes has seen.
+        let term = match self.cx.raft.is_none() && self.cx.mode.is_elect() {
+            true => self.split_brain.told_term(),
+            false => self.cx.term(),
+        };
+        Condition {
+            role: self.cx.role_name(),
+            term: term.0,
+            metric: self.cx.metric,
+            tags: self.cx.tags.clone(),
+            interest: self.interest(),
+            is_ephemeral: self.cx.storage.is_ephemeral(),
+            work: self.preference.published_offers.clone(),
+        }
+    }
+
+    /// Returns the status of each consumer, or nothing unless this node leads.
+    pub fn consumers(&self) -> Vec<ConsumerStatus> {
+        self.announcer.consumers(&self.cx, self.work())
+    }
+
+    /// The members that look offline only because they use another cluster key.
+    pub fn members_with_other_key(&self) -> BTreeSet<String> {
+        self.announcer.members_with_other_key(&self.cx)
+    }
+
+    /// Whether [`Replica::polled_nodes`] is about to change. A poll takes about two seconds at most on a fast link.
+    pub fn is_polling(&self) -> bool {
+        self.announcer.is_polling()
+    }
+
+    /// This node's present facts, and those of the others that answered the last poll and are still online.
+    pub fn polled_nodes(&self) -> Vec<NodeFacts> {
+        self.announcer
+            .polled_nodes(&self.cx, &self.roll_call, self.facts())
+    }
+
+    /// The consumers, as the leader has last reported them.
+    pub fn polled_consumers(&self) -> Vec<ConsumerStatus> {
+        self.announcer.polled_consumers(&self.cx, self.work())
+    }
+
+    /// Why this node can ask no other node, if that is so.
+    pub fn cut_off(&self) -> Option<Problem> {
+        let remedy = self
+            .announcer
+            .broker_refusal()
+            .unwrap_or("check that it runs");
+        (!self.can_work()).then(|| Problem::new("no broker is reachable from here", remedy))
     }
 }

@@ -19,11 +19,11 @@ use std::time::Duration;
 use protocol::channel::link::Link;
 use protocol::name::Name;
 use protocol::topic::Topic;
-use protocol::wire::{Body, Handshake, NodeReport, Path, Paths, name};
+use protocol::wire::{Body, Handshake, NodeReport, Path, Paths, Problem, name};
 use raft::Time;
 
-use crate::context::Phase;
-use crate::replica::Replica;
+use crate::announcer::Announcer;
+use crate::context::{Context, Phase};
 use crate::trouble::Trouble;
 
 /// How long a test runs before a missing message counts as lost, on a fast link.
@@ -43,12 +43,12 @@ type Arrivals = [[Option<Time>; 2]; Link::MAX + 1];
 
 /// What a node knows about its surroundings.
 #[derive(Default)]
-pub(crate) struct Site {
-    pub(crate) machine: Option<u64>,
+pub(super) struct Site {
+    machine: Option<u64>,
     /// Whether each broker ran on this machine when it was last connected.
-    pub(crate) is_local: [bool; Link::MAX],
+    is_local: [bool; Link::MAX],
     /// Why the last attempt to connect to each broker was refused.
-    pub(super) refusals: [Option<String>; Link::MAX],
+    refusals: [Option<String>; Link::MAX],
     /// The other members at the time of the last test.
     arrivals: BTreeMap<Name, Arrivals>,
     /// When this node's flag and its peer's last arrived.
@@ -56,35 +56,35 @@ pub(crate) struct Site {
     /// When the present test began, and when it last sent its messages.
     test: Option<(Time, Time)>,
     /// The nodes whose last status was online and signed with another cluster key, and whether it said `leader`.
-    pub(crate) other_key: BTreeMap<String, bool>,
+    other_key: BTreeMap<String, bool>,
 }
 
 impl Site {
-    pub(crate) fn new(machine: Option<u64>) -> Site {
+    pub(super) fn new(machine: Option<u64>) -> Site {
         Site {
             machine,
             ..Site::default()
         }
     }
+}
 
+impl Announcer {
     pub(crate) fn on_frame(&mut self, over: Link, topic: &Topic, now: Time) {
         let (from, kind) = match topic {
             Topic::Broadcast { from } => (from, 0),
             Topic::Unicast { from, .. } => (from, 1),
             Topic::Roll { .. } | Topic::Status { .. } => return,
         };
-        if let Some(arrivals) = self.arrivals.get_mut(from) {
+        if let Some(arrivals) = self.site.arrivals.get_mut(from) {
             arrivals[over.place()][kind] = Some(now);
         }
     }
 
     /// Notes a flag that was published just now. A retained one does not show that its node may still write.
     pub(crate) fn on_flag(&mut self, is_own: bool, now: Time) {
-        self.flags[usize::from(!is_own)] = Some(now);
+        self.site.flags[usize::from(!is_own)] = Some(now);
     }
-}
 
-impl Replica {
     /// Notes whether a broker that has just accepted a connection runs on this machine.
     pub(crate) fn set_broker_local(&mut self, link: Link, is_local: bool) {
         if let Some(known) = self.site.is_local.get_mut(link.place()) {
@@ -100,21 +100,21 @@ impl Replica {
     }
 
     /// The members that look offline only because they use another cluster key.
-    pub fn members_with_other_key(&self) -> BTreeSet<String> {
-        let members = self.cx.other_members().map(|(_, member)| member.to_owned());
+    pub(crate) fn members_with_other_key(&self, cx: &Context) -> BTreeSet<String> {
+        let members = cx.other_members().map(|(_, member)| member.to_owned());
         members
             .filter(|member| self.site.other_key.contains_key(member))
             .collect()
     }
 
     /// `role` is that of a status which is online and signed with another cluster key; `None` for any other status.
-    pub(crate) fn note_other_key(&mut self, node: &Name, role: Option<String>) {
+    pub(crate) fn note_other_key(&mut self, cx: &Context, node: &Name, role: Option<String>) {
         let node = node.as_str();
         // Retained statuses come before the log is read. A leader matters under any name.
-        let may_matter = self.cx.raft.is_none() || role.as_deref() == Some("leader");
+        let may_matter = cx.raft.is_none() || role.as_deref() == Some("leader");
         let is_wanted = may_matter && self.site.other_key.len() < MAX_OTHER_KEYS
-            || self.cx.other_members().any(|(_, member)| member == node);
-        let is_wanted = is_wanted && node != self.cx.endpoint.name.as_str();
+            || cx.other_members().any(|(_, member)| member == node);
+        let is_wanted = is_wanted && node != cx.endpoint.name.as_str();
         if let Some(role) = role.filter(|_| is_wanted) {
             self.site
                 .other_key
@@ -124,61 +124,49 @@ impl Replica {
         }
     }
 
-    pub(super) fn test_time(&self) -> Duration {
-        self.cx.time_limit(TEST_TIME, 3)
-    }
-
-    /// Starts a test of the paths, or keeps the present one going.
-    pub(crate) fn test_paths(&mut self) {
-        let now = self.cx.now;
+    /// Starts a test of the paths, or continues the current one. Returns whether it has sent messages.
+    pub(crate) fn test_paths(&mut self, cx: &mut Context) -> bool {
+        let now = cx.now;
         let running = self.site.test;
-        let running = running.filter(|(_, sent_at)| now.since(*sent_at) < 2 * self.test_time());
+        let running = running.filter(|(_, sent_at)| now.since(*sent_at) < 2 * test_time(cx));
         if running.is_some_and(|(_, sent_at)| now.since(sent_at) < SEND_GAP)
-            || self.cx.phase != Phase::Running
-            || !self.cx.is_member(self.cx.endpoint.key)
+            || cx.phase != Phase::Running
+            || !cx.is_member(cx.endpoint.key)
         {
-            return;
+            return false;
         }
         self.site.test = Some((running.map_or(now, |(began, _)| began), now));
-        let members = self
-            .cx
-            .other_members()
-            .filter_map(|(_, member)| name(member));
-        let members = members.filter(|member| *member != self.cx.endpoint.name);
+        let members = cx.other_members().filter_map(|(_, member)| name(member));
+        let members = members.filter(|member| *member != cx.endpoint.name);
         let members: BTreeSet<Name> = members.take(MAX_MEMBERS).collect();
         self.site.arrivals.retain(|it, _| members.contains(it));
         let empty = Body::Handshake(Handshake::default());
         if !members.is_empty() {
-            self.cx.endpoint.broadcast_in_lobby(&empty);
+            cx.endpoint.broadcast_in_lobby(&empty);
         }
         for member in members {
-            self.cx.endpoint.send_in_lobby(&member, &empty);
+            cx.endpoint.send_in_lobby(&member, &empty);
             self.site.arrivals.entry(member).or_default();
         }
-        let mut shows_flag = false;
-        self.with_pair(|pair, node, _| shows_flag = pair.show_flag(node));
-        if !shows_flag {
-            self.site.flags = [Some(now); 2];
-        }
+        true
+    }
+
+    /// This node has no flag to publish, so the test does not wait for any.
+    pub(crate) fn skip_flag_test(&mut self, now: Time) {
+        self.site.flags = [Some(now); 2];
     }
 
     /// The result of the test, once every expected message has arrived or the time is over.
-    pub(super) fn paths(&self) -> Option<Paths> {
-        if !self.cx.is_member(self.cx.endpoint.key) {
+    pub(super) fn paths(&self, cx: &Context) -> Option<Paths> {
+        if !cx.is_member(cx.endpoint.key) {
             return Some(Paths::default());
         }
         let (began, _) = self.site.test?;
         let is_recent =
-            |at: &Option<Time>| at.is_some_and(|at| self.cx.now.since(at) < 3 * self.test_time());
+            |at: &Option<Time>| at.is_some_and(|at| cx.now.since(at) < 3 * test_time(cx));
         let path = |(from, arrivals): (&Name, &Arrivals)| {
             let works = |up: Link| arrivals[up.place()].iter().all(is_recent);
-            let links = || {
-                self.cx
-                    .live
-                    .iter()
-                    .map(|up| up.link)
-                    .filter(|up| works(*up))
-            };
+            let links = || cx.live.iter().map(|up| up.link).filter(|up| works(*up));
             Path {
                 from: from.to_string(),
                 brokers: links().filter(|link| !link.is_direct()).count() as u8,
@@ -190,39 +178,75 @@ impl Replica {
             misses_flag: !self.site.flags.iter().all(is_recent),
         };
         let is_complete = |path: &Path| {
-            let mut members = self.cx.other_members();
-            let is_online = members.any(|(key, it)| it == path.from && self.cx.reaches(key, it));
-            let has_direct = self
-                .cx
-                .direct
-                .peers
-                .iter()
-                .flatten()
-                .any(|it| *it == path.from);
-            !is_online || path.brokers == self.connected_brokers() && path.is_direct >= has_direct
+            let mut members = cx.other_members();
+            let is_online = members.any(|(key, it)| it == path.from && cx.reaches(key, it));
+            let has_direct = cx.direct.peers.iter().flatten().any(|it| *it == path.from);
+            !is_online || path.brokers == connected_brokers(cx) && path.is_direct >= has_direct
         };
         let is_complete = !paths.misses_flag && paths.peers.iter().all(is_complete);
-        (is_complete || self.cx.now.since(began) >= self.test_time()).then_some(paths)
+        (is_complete || cx.now.since(began) >= test_time(cx)).then_some(paths)
     }
 
-    fn connected_brokers(&self) -> u8 {
-        self.cx
-            .live
-            .iter()
-            .filter(|up| !up.link.is_direct())
-            .count() as u8
-    }
-
-    pub(super) fn report(&self) -> NodeReport {
-        let troubles = self.troubles();
-        let problems = troubles.iter().map(Trouble::problem);
+    pub(crate) fn report(&self, cx: &Context, problems: Vec<Problem>) -> NodeReport {
         NodeReport {
-            problems: problems.chain(self.missing_vote()).collect(),
+            problems,
             machine: self.site.machine,
-            brokers: self.board.brokers.len() as u8,
-            connected: self.connected_brokers(),
+            brokers: self.brokers.len() as u8,
+            connected: connected_brokers(cx),
             local_brokers: self.site.is_local.iter().filter(|it| **it).count() as u8,
-            paths: self.paths(),
+            paths: self.paths(cx),
         }
     }
+
+    /// The brokers without a session. A node without any connection reports none, unless it is in a pair.
+    pub(crate) fn lost_brokers(&self, cx: &Context, is_in_pair: bool) -> Vec<Trouble> {
+        let is_up = |place| cx.live.iter().any(|up| Some(up.link) == Link::new(place));
+        let brokers = self.brokers.iter().enumerate();
+        let mut lost: Vec<_> = brokers.filter(|(place, _)| !is_up(*place)).collect();
+        // Nodes may list them in different orders, and a status shows equal words once.
+        lost.sort_by_key(|(_, url)| *url);
+        lost.retain(|_| !cx.live.is_empty() || cx.direct.peers.is_some() || is_in_pair);
+        let all = self.brokers.len();
+        let has_partner = cx.raft.as_ref().is_some_and(|it| it.partner().is_some());
+        let trouble = |(place, url): &(usize, &String)| Trouble::NoBroker {
+            url: (*url).clone(),
+            cause: self.site.refusals.get(*place).cloned().flatten(),
+            connected: all - lost.len(),
+            all,
+            is_pair: is_in_pair && has_partner,
+        };
+        lost.iter().map(trouble).collect()
+    }
+
+    /// Why a broker has refused the last connection, with the remedy.
+    pub(crate) fn broker_refusal(&self) -> Option<&str> {
+        self.site
+            .refusals
+            .iter()
+            .flatten()
+            .next()
+            .map(String::as_str)
+    }
+
+    pub(crate) fn machine(&self) -> Option<u64> {
+        self.site.machine
+    }
+
+    /// Whether the first broker runs on this machine.
+    pub(crate) fn hosts_broker(&self) -> bool {
+        self.site.is_local[0]
+    }
+
+    /// The online nodes with another cluster key, and whether each says that it leads.
+    pub(crate) fn nodes_with_other_key(&self) -> &BTreeMap<String, bool> {
+        &self.site.other_key
+    }
+}
+
+pub(super) fn test_time(cx: &Context) -> Duration {
+    cx.time_limit(TEST_TIME, 3)
+}
+
+fn connected_brokers(cx: &Context) -> u8 {
+    cx.live.iter().filter(|up| !up.link.is_direct()).count() as u8
 }

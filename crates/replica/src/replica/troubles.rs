@@ -4,7 +4,6 @@
 
 use std::mem::discriminant;
 
-use protocol::channel::link::Link;
 use raft::Time;
 
 use crate::context::Phase;
@@ -26,7 +25,7 @@ impl Replica {
             _ => None,
         });
         troubles.extend(wiped(&self.cx));
-        troubles.extend(self.lost_brokers());
+        troubles.extend(self.announcer.lost_brokers(&self.cx, self.is_in_pair()));
         // Every rollout passes through this state, so it is not logged.
         troubles.extend(self.backing.census().and_then(|it| it.lack_of_spares()));
         if let Some(cut_off) = self.ask_pair(Pair::cut_off_trouble) {
@@ -62,17 +61,18 @@ impl Replica {
             )
             .chain(self.duplicates.same_name_trouble(&self.cx))
             .chain(self.cancelled_work())
-            .chain(self.consumer_troubles())
+            .chain(self.announcer.consumer_troubles(&self.cx, self.work()))
             .chain(self.server.trouble())
             .chain(self.disk.troubles())
-            .chain(self.board.config_problem.clone().map(Trouble::Config))
+            .chain(self.config_problem.clone().map(Trouble::Config))
             .chain(self.pair_troubles().into_iter().flatten())
             .collect()
     }
 
     /// Emits an event for each trouble that has ended, begun or changed in this step.
     pub(crate) fn report_troubles(&mut self) {
-        self.search_missing_consumers();
+        self.announcer
+            .search_missing_consumers(&self.cx, self.preference.work());
         let present = self.logged_troubles();
         if present == self.reported_troubles || self.cx.phase == Phase::Stopped {
             return;
@@ -88,37 +88,6 @@ impl Replica {
                 self.cx.event(Event::Trouble(new));
             }
         }
-    }
-
-    /// The brokers without a session. A node that is cut off altogether has nobody to tell.
-    fn lost_brokers(&self) -> Vec<Trouble> {
-        let is_up = |place| {
-            self.cx
-                .live
-                .iter()
-                .any(|up| Some(up.link) == Link::new(place))
-        };
-        let brokers = self.board.brokers.iter().enumerate();
-        let mut lost: Vec<_> = brokers.filter(|(place, _)| !is_up(*place)).collect();
-        // Nodes may list them in different orders, and a status shows equal words once.
-        lost.sort_by_key(|(_, url)| *url);
-        lost.retain(|_| {
-            !self.cx.live.is_empty() || self.cx.direct.peers.is_some() || self.is_in_pair()
-        });
-        let all = self.board.brokers.len();
-        let has_partner = self
-            .cx
-            .raft
-            .as_ref()
-            .is_some_and(|it| it.partner().is_some());
-        let trouble = |(place, url): &(usize, &String)| Trouble::NoBroker {
-            url: (*url).clone(),
-            cause: self.site.refusals.get(*place).cloned().flatten(),
-            connected: all - lost.len(),
-            all,
-            is_pair: self.is_in_pair() && has_partner,
-        };
-        lost.iter().map(trouble).collect()
     }
 
     /// The trouble of a missing majority, unless that may be back in a moment.
