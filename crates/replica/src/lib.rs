@@ -39,6 +39,7 @@ mod roll_call;
 mod server;
 mod service_records;
 mod split_brain;
+mod steering;
 mod survivors;
 #[cfg(test)]
 mod tests;

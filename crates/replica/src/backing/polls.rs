@@ -217,7 +217,6 @@ impl Backing {
         let is_ours = reply.to == cx.endpoint.incarnation.0 && reply.asked_at <= cx.now;
         let census = self.census.as_mut().filter(|_| is_ours)?;
         census.on_reply(from, reply, cx.now);
-
         let was_backed = self.is_backed(cx);
         self.grants.on_reply(reply, cx.now);
         if self.is_backed(cx) && !was_backed {

@@ -17,6 +17,9 @@ pub(crate) const VOTER_ROLES: [&str; 5] =
 /// The role of a node that was started as a witness, whatever its role in Raft.
 pub(crate) const WITNESS: &str = "witness";
 
+/// The most voters that an observer knows, which is the most in a joint configuration.
+const MAX_SOURCES: usize = 2 * raft::Configuration::MAX_VOTERS;
+
 impl Context {
     /// The node's role in consensus; `None` while its cluster is not formed.
     pub(crate) fn role(&self) -> Option<Role> {
@@ -220,5 +223,29 @@ impl Context {
             index: raft.configuration_index().0,
             leader: self.leader().map_or(String::new(), |name| name.to_string()),
         }
+    }
+
+    /// Tells Raft which online voters an observer can fetch the log from, if they may have changed.
+    pub(crate) fn sources_input(&mut self) -> Option<raft::Input> {
+        if !self.outdated.sources || self.raft.is_none() {
+            return None;
+        }
+        self.outdated.sources = false;
+        let votes = |node: &&ActiveNode| {
+            let reads = self
+                .endpoint
+                .peers
+                .speaks(node.key)
+                .is_none_or(|speaks| speaks > 1);
+            reads && self.is_or_claims_to_be_voter(node)
+        };
+        let mut sources: Vec<NodeKey> = self
+            .presence
+            .active()
+            .filter(votes)
+            .map(|n| n.key)
+            .collect();
+        sources.truncate(MAX_SOURCES);
+        Some(raft::Input::Sources(sources))
     }
 }

@@ -4,7 +4,7 @@ use protocol::state::store::Store;
 use protocol::wire::{Body, Formation, Hello, command, to_vec};
 use raft::{Durable, HardState, Payload, Persist, PersistSeq, Raft, Role};
 
-use crate::context::Phase;
+use crate::context::{Context, Phase};
 use crate::formation::Step;
 use crate::interface::{Effect, Event, Part, StopReason};
 use crate::replica::Replica;
@@ -96,7 +96,7 @@ impl Replica {
             false => raft,
         });
         self.disk.schedule_snapshot(&self.cx, saved);
-        self.begin_membership();
+        self.steering.on_started(&self.cx);
         self.cx.outdated.rank = true;
         let (part, is_restart) = (self.cx.part(), !empty);
         // The log may know of later members than the formation; one that joins has yet to hear of them.
@@ -202,9 +202,15 @@ impl Replica {
                 self.server
                     .on_proposal_refused(&mut self.cx, client, request, refusal);
             }
-            raft::Effect::ChangeDone { id } => self.on_change_done(id),
-            raft::Effect::ChangeRefused { id, refusal } => self.on_change_refused(id, refusal),
-            raft::Effect::TransferRefused { to, refusal } => self.on_transfer_refused(to, refusal),
+            raft::Effect::ChangeDone { id } => self.steering.on_change_done(&mut self.cx, id),
+            raft::Effect::ChangeRefused { id, refusal } => {
+                self.with_steering(|steering, cx, _, _| {
+                    steering.on_change_refused(cx, id, refusal)
+                });
+            }
+            raft::Effect::TransferRefused { to, refusal } => {
+                self.steering.on_transfer_refused(&mut self.cx, to, refusal)
+            }
             raft::Effect::MeasureRoundTrip => self.measure_now(),
             raft::Effect::StatusChanged => self.on_status_changed(),
             raft::Effect::Rejected { from, reason } => {
@@ -280,8 +286,16 @@ impl Replica {
             self.announcer.on_lead_lost();
             self.server.on_lead_lost(&mut self.cx);
         }
-        self.on_leader_changed();
+        self.steering.on_leader_changed(&mut self.cx);
         self.cx.outdated.versions = true;
         self.cx.event(Event::StatusChanged);
+    }
+
+    /// Steps Raft, and returns whether that has appended a configuration.
+    pub(super) fn change_configuration(&mut self, input: raft::Input) -> bool {
+        let index = |cx: &Context| cx.raft.as_ref().map(Raft::configuration_index);
+        let before = index(&self.cx);
+        self.consensus(input);
+        index(&self.cx) != before
     }
 }

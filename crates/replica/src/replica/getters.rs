@@ -11,8 +11,10 @@ use raft::{Raft, Role, Term};
 
 use crate::context::Phase;
 use crate::interface::Storage;
+use crate::presence::Interest;
 use crate::presence::agreed::Agreed;
 use crate::replica::Replica;
+use crate::work::{Availability, WorkSummary};
 
 impl Replica {
     /// The node's name.
@@ -32,7 +34,7 @@ impl Replica {
 
     /// The node's own metric, also while it has stepped down.
     pub fn metric(&self) -> Metric {
-        self.preference.metric
+        self.steering.metric()
     }
 
     /// The leader's metric, as it last said.
@@ -156,5 +158,25 @@ impl Replica {
     /// runs a build that does not know it.
     pub fn agreed(&self) -> &Agreed {
         &self.roll_call.agreed()
+    }
+
+    /// The last [`Input::SetAvailability`](crate::Input::SetAvailability).
+    pub fn availability(&self) -> Availability {
+        self.steering.availability()
+    }
+
+    /// The last [`Input::SetInterest`](crate::Input::SetInterest).
+    pub fn interest(&self) -> Interest {
+        self.steering.interest()
+    }
+
+    /// The last [`Input::SetWork`](crate::Input::SetWork).
+    pub fn work(&self) -> &WorkSummary {
+        self.steering.work()
+    }
+
+    #[cfg(test)]
+    pub(crate) fn successor_at_stop(&self) -> Option<raft::NodeKey> {
+        self.steering.successor_at_stop(&self.cx)
     }
 }

@@ -14,7 +14,7 @@ use crate::backing::Process;
 use crate::context::{Origin, Phase};
 use crate::interface::{Effect, Event, Input, LeaderTask, TaskEnd};
 use crate::pair::Pair;
-use crate::presence::{Meaning, PresenceRole, Read, Status};
+use crate::presence::{Interest, Meaning, PresenceRole, Read, Status};
 use crate::replica::Replica;
 use crate::replica::identity::name_probe::PROBE_GIVEN_UP;
 
@@ -95,16 +95,24 @@ impl Replica {
             Input::Poll => self.announcer.start_poll(&self.cx),
             Input::TakeOver => self.order_take_over(),
             Input::SetTags(tags) => self.cx.tags = tags,
-            Input::SetRelinquishTimeout(timeout) => self.set_relinquish_timeout(timeout),
-            Input::SetMetric(metric) => self.set_preference(metric, self.availability()),
+            Input::SetRelinquishTimeout(timeout) => self.steering.set_relinquish_timeout(timeout),
+            Input::SetMetric(metric) => {
+                self.steering
+                    .set_preference(&mut self.cx, metric, self.steering.availability())
+            }
             Input::SetAvailability(availability) => {
-                self.set_preference(self.preference.metric, availability);
+                self.steering
+                    .set_preference(&mut self.cx, self.steering.metric(), availability);
             }
             Input::SetInterest(interest) => {
-                self.set_interest(interest);
+                self.steering.set_interest(&mut self.cx, interest);
+                if interest == Interest::Stopping {
+                    // The successor has to know before it gets the lead.
+                    self.announcer.skip_status_gap(self.cx.now);
+                }
                 self.lease_policy.set_interest(interest);
             }
-            Input::SetWork(work) => self.set_work(work),
+            Input::SetWork(work) => self.steering.set_work(work),
             Input::Relinquished => self.consensus(raft::Input::Relinquished),
             Input::SystemStopping => self.on_system_stopping(),
             Input::Leave => self.leave(),
@@ -156,7 +164,7 @@ impl Replica {
         if self.cx.phase == Phase::Running {
             self.await_namesakes(was_cut_off);
             if was_cut_off {
-                self.hand_over.on_reconnected(self.cx.now);
+                self.steering.on_reconnected(self.cx.now);
                 self.voter_monitor.on_reconnected(self.cx.now);
                 self.roll_call.on_reconnected(&mut self.cx);
                 self.await_own_status();
@@ -452,7 +460,7 @@ impl Replica {
             (Body::Consensus(..), false) if self.duplicates.is_silent() => {}
             (Body::Consensus(message, _), false) => {
                 if let raft::message::Body::TimeoutNow(_) = message.body {
-                    self.hand_over.offered(key);
+                    self.steering.on_lead_offered(key);
                 }
                 if let Some(pair) = &mut self.pair {
                     pair.on_heard(key, self.cx.now);

@@ -1,13 +1,13 @@
 //! The top-level state machine of a node.
 //!
-//! `Replica` routes inputs from the broker, the disk and local callers to its components, and
-//! collects their effects. Start with `inputs.rs` for the routing, and `consensus.rs` for the
-//! connection to Raft.
+//! `Replica` routes inputs from the broker, the disk and local callers to its parts, and collects
+//! their effects. Start with `inputs.rs` for the routing, `consensus.rs` for the connection to Raft,
+//! and `exclusivity.rs` for the rule that at most one node leads. ARCHITECTURE.md draws the parts.
 //!
 //! ```text
 //! topic, payload ─► endpoint ─► Body ─┬ Consensus ► raft ─┬ Persist ► Effect::Persist
 //!                                     ├ Hello ► lobby     ├ Broadcast/Send ► endpoint ► Effect::Publish
-//!                                     ├ Request ► serve   └ Apply ► store ► answers
+//!                                     ├ Request ► server  └ Apply ► store ► answers
 //!                  presence ◄ status  └ Reply ► requests ► Effect::Done
 //! ```
 //!
@@ -16,23 +16,20 @@
 //! before it runs. As an exception, a member of a pair that finds no broker runs without one, and
 //! probes once it is connected.
 
+mod announce;
 mod consensus;
-
 mod exclusivity;
 mod getters;
 mod identity;
 mod inputs;
-
-mod leadership;
-
-mod announce;
 mod lease_policy;
-mod members;
 mod pair;
 mod requests;
 mod sizes;
 mod split_brain;
 mod status;
+mod steer;
+mod stop;
 mod take_over;
 mod troubles;
 
@@ -55,61 +52,43 @@ use crate::roll_call::RollCall;
 use crate::server::Server;
 use crate::service_records::ServiceRecords;
 use crate::split_brain::{SplitBrain, SummaryCache};
+use crate::steering::Steering;
 use crate::survivors::Survivors;
 use crate::trouble::Trouble;
 use crate::voter_monitor::VoterMonitor;
 use identity::name_probe::NameProbe;
-use leadership::availability::Preference;
-use leadership::hand_over::HandOverState;
-use leadership::transfer::Transfers;
-use members::Membership;
-use members::autopilot::AutopilotState;
-use members::growth::Growth;
-use members::metric_votes::MetricVotes;
 
 pub use sizes::Sizes;
 
 /// One node of a cluster, as a pure state machine.
 pub struct Replica {
     cx: Context,
-    services: ServiceRecords,
-    // `identity`
-    name_probe: NameProbe,
-    duplicates: Duplicates,
-    // `split_brain`
-    split_brain: SplitBrain,
-    log_summary: SummaryCache,
-    // `members`
-    membership: Membership,
-    autopilot: AutopilotState,
-    growth: Growth,
-    metric_votes: MetricVotes,
 
-    roll_call: RollCall,
-    voter_monitor: VoterMonitor,
-    // `pair`
+    // The parts.
+    announcer: Announcer,
+    backing: Backing,
+    disk: Disk,
+    duplicates: Duplicates,
+    lease_policy: LeasePolicy,
+    /// `None` without a tiebreaker.
     pair: Option<Pair>,
-    /// The newest file in which this node's state was kept after it lost to a take-over.
-    set_aside: Option<String>,
-    // `leadership`
-    preference: Preference,
+    roll_call: RollCall,
+    server: Server,
+    split_brain: SplitBrain,
+    steering: Steering,
+    survivors: Survivors,
+    voter_monitor: VoterMonitor,
+
+    // The state of the code in this folder.
+    name_probe: NameProbe,
+    services: ServiceRecords,
+    log_summary: SummaryCache,
     /// The lease as it stood when a session last ended.
     lease_at_cut_off: Option<Lease>,
-    survivors: Survivors,
-    backing: Backing,
     /// The floor of tokens that a take-over in this process has set, or 0.
     skipped_tokens: u64,
-    transfers: Transfers,
-    hand_over: HandOverState,
-    lease_policy: LeasePolicy,
-    /// The deadline of a node that is about to stop.
-    leaving: Option<Time>,
-    // `serve`
-    server: Server,
-    // `disk`
-    disk: Disk,
-    // `status`
-    announcer: Announcer,
+    /// The newest file in which this node's state was kept after it lost to a take-over.
+    set_aside: Option<String>,
     /// The runtime's last complaint about the configuration file.
     config_problem: Option<Problem>,
     /// The troubles at the end of the last step.
@@ -117,7 +96,7 @@ pub struct Replica {
 }
 
 impl Replica {
-    /// A node with what its disk gave back. `seed` must be unpredictable: the incarnation and
+    /// Creates a node from the contents of its disk. `seed` must be unpredictable: the incarnation and
     /// every challenge come from it.
     ///
     /// # Errors
@@ -149,36 +128,26 @@ impl Replica {
         );
         let mut replica = Replica {
             cx,
-
-            name_probe: NameProbe::new(now),
-            duplicates: Duplicates::default(),
-            split_brain: SplitBrain::new(config.mode, longest_lease),
-            log_summary: SummaryCache::default(),
-            membership: Membership::default(),
-            autopilot: AutopilotState::new(config.autopilot),
-            growth: Growth::new(config.scales_down),
-            metric_votes: MetricVotes::new(config.hand_over.unwrap_or_default().hold),
-            pair,
-
-            set_aside: None,
-
-            roll_call: RollCall::default(),
-            voter_monitor: VoterMonitor::default(),
-            preference: Preference::new(config.metric, config.has_leader_work),
-            lease_at_cut_off: None,
-            survivors: Survivors::default(),
-            backing: Backing::new(promise, config.replicas),
-            skipped_tokens: 0,
-            transfers: Transfers::new(config.relinquish_timeout),
-            hand_over: HandOverState::new(config.hand_over, config.follows_clear_changes),
-            lease_policy: LeasePolicy::new(&config),
-            leaving: None,
-            server: Server::default(),
-            disk: Disk::new(config.bounds.log_bytes),
             announcer: Announcer::new(&config),
+            backing: Backing::new(promise, config.replicas),
+            disk: Disk::new(config.bounds.log_bytes),
+            duplicates: Duplicates::default(),
+            lease_policy: LeasePolicy::new(&config),
+            pair,
+            roll_call: RollCall::default(),
+            server: Server::default(),
+            split_brain: SplitBrain::new(config.mode, longest_lease),
+            steering: Steering::new(&config),
+            survivors: Survivors::default(),
+            voter_monitor: VoterMonitor::default(),
+            name_probe: NameProbe::new(now),
+            services: config.services,
+            log_summary: SummaryCache::default(),
+            lease_at_cut_off: None,
+            skipped_tokens: 0,
+            set_aside: None,
             config_problem: None,
             reported_troubles: Vec::new(),
-            services: config.services,
         };
         replica.inherit(config.bequest);
         Ok(replica)
@@ -189,8 +158,9 @@ impl Replica {
         SessionPlan::of(&self.cx.endpoint).ephemeral(self.cx.storage.is_ephemeral())
     }
 
-    /// Takes what has happened, all at once, and returns what is to be done, in order.
-    /// Inputs that come together are answered together: one append, one write, one publish.
+    /// Takes a batch of inputs, and returns the effects to carry out, in order.
+    ///
+    /// The inputs of one batch share one append, one write to the disk and one publish.
     pub fn step(
         &mut self,
         inputs: impl IntoIterator<Item = Input>,
@@ -206,7 +176,6 @@ impl Replica {
             self.announcer.on_clock_set(&self.cx);
         }
         self.cx.now = self.cx.now.max(now);
-
         self.cx.consensus.ticked = false;
         for input in inputs {
             self.take(input);
@@ -228,7 +197,6 @@ impl Replica {
             .lobby
             .deadline()
             .filter(|_| running && self.can_work());
-
         let deadlines = [
             probing,
             lobby,
@@ -250,10 +218,7 @@ impl Replica {
             },
             self.probe_deadline(),
             self.announcer.poll_deadline(),
-            self.hand_over_deadline(),
-            self.autopilot_deadline(),
-            self.leaving_deadline(),
-            self.growth_deadline(),
+            self.steering.deadline(&self.cx),
             self.backing.deadline(),
             self.survivors.deadline(),
             self.ask_pair(Pair::deadline),
@@ -276,7 +241,9 @@ impl Replica {
         self.follow_presence();
         self.announce();
         // Last, so that a node which stops here has sent all that it owes.
-        self.check_membership();
+        if let Some(reason) = self.steering.check_membership(&mut self.cx) {
+            self.stop(reason);
+        }
         self.with_split_brain(|split, node, _| split.retire(node));
     }
 
@@ -295,17 +262,12 @@ impl Replica {
 
     /// Collects this step's proposals, and passes them to consensus as one batch.
     fn propose(&mut self) {
-        self.ask_to_join();
+        let facts = self.steering_facts();
+        self.steering
+            .ask_to_join(&mut self.cx, facts, &self.roll_call);
         self.send_requests();
         self.advance_reads_and_leases();
-        let (can_work, hears_other_cluster) =
-            (self.can_work(), self.split_brain.has_foreign_nodes());
-        self.roll_call.update_watching(
-            &mut self.cx,
-            self.voter_monitor.has_lost_quorum(),
-            hears_other_cluster,
-        );
-        self.roll_call.write_list(&mut self.cx, can_work);
+        self.maintain_node_list();
         self.with_split_brain(|split, node, _| {
             split.propose_retirement(node);
             split.consider_rejoining(node);
@@ -320,6 +282,15 @@ impl Replica {
         }
     }
 
+    fn maintain_node_list(&mut self) {
+        let has_lost_quorum = self.voter_monitor.has_lost_quorum();
+        let hears_other_cluster = self.split_brain.has_foreign_nodes();
+        let can_work = self.can_work();
+        self.roll_call
+            .update_watching(&mut self.cx, has_lost_quorum, hears_other_cluster);
+        self.roll_call.write_list(&mut self.cx, can_work);
+    }
+
     /// Answers reads and watches, which must see all that this step has applied.
     fn serve_applied_state(&mut self, backlog: Backlog) {
         if let Some(input) = self.disk.compact(&mut self.cx) {
@@ -332,15 +303,15 @@ impl Replica {
     /// Moves the lead and the votes. It reads the presence events before the next phase takes them.
     fn steer(&mut self) {
         if self.disk.check_progress(&mut self.cx)
-            && let Some(to) = self.best_successor()
+            && let Some(to) = self.steering.best_successor(&self.cx)
         {
             self.disk.on_hand_over(self.cx.now);
             self.hand_over(to, TransferReason::HungDisk);
         }
         self.with_split_brain(|split, node, _| split.keep_contact(node));
-        self.look_for_workers();
-        self.consider_hand_over();
-        self.consult_autopilot();
+        self.steering.update_workers(&mut self.cx);
+        self.with_steering(|steering, cx, facts, _| steering.consider_hand_over(cx, facts));
+        self.move_votes();
         self.adapt_lease();
         self.give_up_lost_keys();
         self.check_leaving();
@@ -350,9 +321,9 @@ impl Replica {
     fn follow_presence(&mut self) {
         self.roll_call.follow_agreed(&mut self.cx);
         // The agreed list may have added presence events.
-        self.look_for_workers();
+        self.steering.update_workers(&mut self.cx);
         for event in self.cx.presence.take_events() {
-            self.track_stops(&event);
+            self.steering.track_stops(&self.cx, &event);
             if let (Some(pair), PresenceEvent::Departed(node)) = (&mut self.pair, &event) {
                 pair.on_departed(node.key);
             }
@@ -379,7 +350,9 @@ impl Replica {
         self.update_rank();
         self.cx.update_limits();
         self.cx.update_broadcast_version();
-        self.update_sources();
+        if let Some(input) = self.cx.sources_input() {
+            self.consensus(input);
+        }
         if self.announcer.keep_polling(&mut self.cx, &self.roll_call) {
             self.test_paths();
         }
@@ -434,14 +407,9 @@ impl Replica {
             .check(&mut self.cx, self.set_aside.is_some());
         self.roll_call.send_challenges(&mut self.cx);
         for (to, echo) in self.roll_call.take_due_answers(self.cx.now) {
-            let answer = Body::RollAnswer(RollAnswer {
-                echo,
-                birth: self.announcer.signed_status(
-                    &self.cx,
-                    &self.condition(),
-                    self.cx.live.any(),
-                ),
-            });
+            let (condition, session) = (self.condition(), self.cx.live.any());
+            let birth = self.announcer.signed_status(&self.cx, &condition, session);
+            let answer = Body::RollAnswer(RollAnswer { echo, birth });
             self.cx.endpoint.call(Some(&to), &answer);
         }
     }

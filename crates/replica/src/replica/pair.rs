@@ -33,8 +33,8 @@ macro_rules! pair_situation {
             machine: $node.announcer.machine(),
             hosts_broker: $node.announcer.hosts_broker(),
             is_cut_off: $node.cx.live.is_empty(),
-            is_leaving: $node.leaving.is_some() || $node.interest() == Interest::Stopping,
-            is_transferring: !$node.transfers.is_idle(),
+            is_leaving: $node.steering.is_leaving() || $node.interest() == Interest::Stopping,
+            is_transferring: $node.steering.is_transferring(),
             has_hung_disk: $node.disk.is_hung(),
             disk_wait: $node.disk.wait($node.cx.now),
         }
@@ -128,29 +128,12 @@ impl Replica {
     }
 
     pub(super) fn pair_troubles(&self) -> [Option<Trouble>; 3] {
-        let is_silent = |key| {
-            self.autopilot
-                .has_been(key, false, Duration::ZERO, self.cx.now)
-        };
+        let is_silent = |key| self.steering.is_silent(key, self.cx.now);
         let root = self.cx.endpoint.topics.root();
         self.ask_pair(|pair, node| pair.troubles(node, self.no_quorum().as_ref(), root, is_silent))
     }
 
     // Votes.
-
-    pub(super) fn next_pair_vote(&self) -> Option<(Vec<MemberChange>, String)> {
-        let next = self.ask_pair(|pair, node| pair.next_vote(node, |key| self.is_spare(key)));
-        next.filter(|_| self.may_change_voters())
-    }
-
-    pub(super) fn forget_former_self(&self) -> Option<(Vec<MemberChange>, String)> {
-        let next = self.ask_pair(|_, node| node.forget_former_self());
-        next.filter(|_| self.may_change_voters())
-    }
-
-    pub(super) fn replaces_peer(&self) -> bool {
-        self.ask_pair(|_, node| node.replaces_peer())
-    }
 
     pub(super) fn count_pairing(&mut self, changes: &[MemberChange]) {
         if let Some(count) = self.ask_pair(|pair, node| pair.count_pairing(node, changes)) {
@@ -215,19 +198,13 @@ impl Replica {
         self.with_pair(|pair, node, _| pair.follow_peer(node));
         self.with_pair(|pair, node, _| pair.watch_standby(node));
         let active = self.ask_pair(Pair::active_peer);
-        let successor = active.filter(|key| self.may_hand_over_to(*key));
+        let successor = active.filter(|key| {
+            self.steering.may_hand_over_to(&self.cx, *key)
+                && !self.server.has_doubtful_claim(&self.cx)
+        });
         self.with_pair(|pair, node, _| pair.follow_services(node, successor));
         self.with_pair(Pair::advance_tiebreak);
         self.with_pair(|pair, node, _| pair.report_readiness(node));
-    }
-
-    /// Metrics that differ decide by themselves who leads.
-    fn may_hand_over_to(&self, key: NodeKey) -> bool {
-        self.hand_over.is_allowed()
-            && !self.server.has_doubtful_claim(&self.cx)
-            && self.metric_of(key) == Some(self.own_rank())
-            && !self.is_stopping(key)
-            && self.may_change_voters()
     }
 
     // Actions.

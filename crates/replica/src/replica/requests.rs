@@ -35,8 +35,14 @@ impl Replica {
                 self.server
                     .write(&mut self.cx, told, requester, settled, begun, write);
             }
-            Operation::Change(change, lease) => self.on_change(requester, &change, lease),
-            Operation::Transfer(to) => self.on_transfer(requester, &to),
+            Operation::Change(change, lease) => {
+                self.with_steering(|steering, cx, facts, roll_call| {
+                    steering.on_change(cx, facts, roll_call, requester, &change, lease)
+                })
+            }
+            Operation::Transfer(to) => {
+                self.with_steering(|steering, cx, _, _| steering.on_transfer(cx, requester, &to));
+            }
             Operation::KeepAlive(lease)
                 if self.ask_pair(|pair, node| pair.renews_alone(node, lease)) =>
             {

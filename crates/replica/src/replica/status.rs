@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use protocol::wire::{ConsumerStatus, NodeFacts, NodeStatus, Problem};
+use raft::Term;
 
-use crate::context::Phase;
 use crate::presence::{ActiveNode, Condition};
 use crate::replica::Replica;
 use crate::trouble::Trouble;
@@ -12,20 +12,8 @@ use crate::trouble::Trouble;
 impl Replica {
     /// All nodes that are online, this one among them, by name.
     pub fn active_nodes(&self) -> Vec<ActiveNode> {
-        let mut nodes = self.roll_call.other_nodes(&self.cx);
-        if self.cx.phase == Phase::Running && self.can_work() {
-            let condition = self.condition();
-            nodes.push(ActiveNode {
-                name: self.cx.endpoint.name.clone(),
-                key: self.cx.endpoint.key,
-                role: condition.role.to_owned(),
-                term: condition.term,
-                metric: self.cx.metric,
-                tags: self.cx.tags.clone(),
-            });
-        }
-        nodes.sort_by(|a, b| a.name.cmp(&b.name));
-        nodes
+        let term = Term(self.condition().term);
+        self.roll_call.active_nodes(&self.cx, self.can_work(), term)
     }
 
     /// The state of this node.
@@ -59,7 +47,7 @@ impl Replica {
         let problems = troubles
             .iter()
             .map(Trouble::problem)
-            .chain(self.missing_vote());
+            .chain(self.steering.missing_vote(&self.cx, self.steering_facts()));
         NodeFacts {
             status: self.status(),
             pair: self.pair_status(),
@@ -103,7 +91,7 @@ impl Replica {
             tags: self.cx.tags.clone(),
             interest: self.interest(),
             is_ephemeral: self.cx.storage.is_ephemeral(),
-            work: self.preference.published_offers.clone(),
+            work: self.steering.offers().to_owned(),
         }
     }
 

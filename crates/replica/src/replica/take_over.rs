@@ -5,7 +5,7 @@ use protocol::channel::endpoint::Publish;
 use protocol::name::Name;
 use protocol::state::store::Store;
 use protocol::wire::{Body, TakeOver};
-use raft::{LogPosition, Raft};
+use raft::LogPosition;
 
 use crate::context::Phase;
 use crate::formation::evidence::Evidence;
@@ -108,7 +108,7 @@ impl Replica {
             && self.cx.mode.is_elect()
             && self.cx.phase == Phase::Running
             && self.cx.reaches_broker()
-            && self.leaving.is_none();
+            && !self.steering.is_leaving();
         if !self.survivors.is_check_due(&self.cx, waits) {
             return;
         }
@@ -139,7 +139,7 @@ impl Replica {
 
     /// Takes over from a peer that is back without its data, unless this node is unable to work.
     pub(super) fn outlast(&mut self, peer: &Name, loss: Loss) {
-        if self.leaving.is_none() && !self.disk.is_hung() && !self.is_fencing() {
+        if !self.steering.is_leaving() && !self.disk.is_hung() && !self.is_fencing() {
             let peer = peer.to_string();
             self.take_over(PairEvent::Outlasts { peer, loss });
         }
@@ -166,10 +166,7 @@ impl Replica {
 
     /// Makes Raft drop the other votes, and reports `event` if it did.
     pub(super) fn go_alone(&mut self, input: raft::Input, event: Event) {
-        let configured_at = |node: &Replica| node.cx.raft.as_ref().map(Raft::configuration_index);
-        let before = configured_at(self);
-        self.consensus(input);
-        if configured_at(self) != before {
+        if self.change_configuration(input) {
             self.split_brain.on_gone_alone();
             self.voter_monitor.on_voters_changed();
             self.cx.event(event);

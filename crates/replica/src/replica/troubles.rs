@@ -60,7 +60,7 @@ impl Replica {
                     .flatten(),
             )
             .chain(self.duplicates.same_name_trouble(&self.cx))
-            .chain(self.cancelled_work())
+            .chain(self.steering.cancelled_work(&self.cx))
             .chain(self.announcer.consumer_troubles(&self.cx, self.work()))
             .chain(self.server.trouble())
             .chain(self.disk.troubles())
@@ -72,7 +72,7 @@ impl Replica {
     /// Emits an event for each trouble that has ended, begun or changed in this step.
     pub(crate) fn report_troubles(&mut self) {
         self.announcer
-            .search_missing_consumers(&self.cx, self.preference.work());
+            .search_missing_consumers(&self.cx, self.steering.work());
         let present = self.logged_troubles();
         if present == self.reported_troubles || self.cx.phase == Phase::Stopped {
             return;

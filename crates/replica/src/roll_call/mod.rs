@@ -22,9 +22,9 @@ mod writer;
 use std::collections::VecDeque;
 
 use protocol::name::Name;
-use raft::{Raft, Role, Time};
+use raft::{Raft, Role, Term, Time};
 
-use crate::context::{Context, VOTER_ROLES};
+use crate::context::{Context, Phase, VOTER_ROLES};
 use crate::interface::Event;
 use crate::presence::agreed::{Agreed, AgreedNode};
 use crate::presence::{ActiveNode, PresenceEvent};
@@ -171,6 +171,28 @@ impl RollCall {
     fn watching<'a>(&self, raft: Option<&'a Raft>) -> Watching<'a> {
         let all = self.watches_all;
         Watching { all, raft }
+    }
+
+    /// All online nodes by name. This node is among them, with `own_term`, while it runs and `can_work`.
+    pub(crate) fn active_nodes(
+        &self,
+        cx: &Context,
+        can_work: bool,
+        own_term: Term,
+    ) -> Vec<ActiveNode> {
+        let mut nodes = self.other_nodes(cx);
+        if cx.phase == Phase::Running && can_work {
+            nodes.push(ActiveNode {
+                name: cx.endpoint.name.clone(),
+                key: cx.endpoint.key,
+                role: cx.role_name().to_owned(),
+                term: own_term.0,
+                metric: cx.metric,
+                tags: cx.tags.clone(),
+            });
+        }
+        nodes.sort_by(|a, b| a.name.cmp(&b.name));
+        nodes
     }
 }
 

@@ -145,20 +145,13 @@ mod tests {
     use raft::{Index, Term};
 
     use super::*;
-    use crate::presence::agreed::{AgreedNode, AgreedRole};
-    use crate::tests::context::{config, voter};
+
+    use crate::tests::context::{config, listed, voter};
 
     #[test]
     fn the_newest_log_takes_over() {
         let (mut cx, mut survivors) = (voter(&config(), &["a", "b", "c"]), Survivors::default());
-        let b = AgreedNode {
-            name: Name::new("b").unwrap(),
-            key: NodeKey(2),
-            incarnation: Incarnation([2; 16]),
-            role: AgreedRole::Voter,
-            metric: cx.metric,
-            tags: cx.tags.clone(),
-        };
+        let b = listed("b", 2);
         cx.presence.adopt(&b, cx.now);
         assert_eq!(
             survivors.unanswered(&cx, None),

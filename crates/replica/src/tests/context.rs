@@ -8,7 +8,7 @@ use raft::{Durable, HardState, NodeKey, Raft, Term, Time};
 
 use super::world::name;
 use crate::context::{Context, Phase};
-use crate::{Config, Effect, Event};
+use crate::{AgreedNode, AgreedRole, Config, Effect, Event, Incarnation, Metric, Tags};
 
 /// The configuration of the node `a`, whose id is 1.
 pub(crate) fn config() -> Config {
@@ -70,4 +70,16 @@ pub(crate) fn take_events(cx: &mut Context) -> Vec<Event> {
         _ => None,
     });
     events.collect()
+}
+
+/// The record of an online voter, for `Presence::adopt`.
+pub(crate) fn listed(voter: &str, id: u8) -> AgreedNode {
+    AgreedNode {
+        name: name(voter),
+        key: NodeKey(id.into()),
+        incarnation: Incarnation([id; 16]),
+        role: AgreedRole::Voter,
+        metric: Metric::default(),
+        tags: Tags::default(),
+    }
 }

@@ -162,7 +162,10 @@ fn a_successor_whose_votes_come_late_need_not_wait_for_the_lease() {
         });
         time_until(&mut world, |world| exclusive(world).is_some());
         let old = exclusive(&world).expect("a leader");
-        let heir = world.nodes[&old].replica.heir().expect("a successor");
+        let heir = world.nodes[&old]
+            .replica
+            .successor_at_stop()
+            .expect("a successor");
         let is_voting = |who: &&str| world.node(who).config.key != heir;
         let voting: Vec<&str> = ABC.into_iter().filter(is_voting).collect();
         voting.iter().for_each(|who| world.hang_disk(who));

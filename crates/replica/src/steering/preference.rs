@@ -15,9 +15,9 @@ use std::time::Duration;
 use protocol::name::{Metric, Name};
 use raft::Time;
 
-use crate::context::WITNESS;
+use crate::context::{Context, WITNESS};
 use crate::presence::{ActiveNode, Interest, OBSERVER, Offers};
-use crate::replica::Replica;
+use crate::steering::Steering;
 use crate::trouble::Trouble;
 use crate::work::{Availability, WorkSummary};
 
@@ -25,9 +25,9 @@ use crate::work::{Availability, WorkSummary};
 const START_GRACE: Duration = Duration::from_secs(3);
 
 /// The inputs from which a node's rank follows.
-pub(crate) struct Preference {
-    pub(crate) metric: Metric,
-    pub(crate) availability: Availability,
+pub(super) struct Preference {
+    pub(super) metric: Metric,
+    availability: Availability,
     interest: Interest,
     /// See [`Config::has_leader_work`](crate::Config::has_leader_work).
     has_leader_work: bool,
@@ -37,7 +37,7 @@ pub(crate) struct Preference {
     worker: Option<Name>,
     work: WorkSummary,
     /// The offers of `work`, as the status has them.
-    pub(crate) published_offers: String,
+    published_offers: String,
     /// A node that offers more than this one, and since when there is one.
     outdone_by: Option<(Name, Time)>,
     lacks_work: bool,
@@ -47,7 +47,7 @@ pub(crate) struct Preference {
 }
 
 impl Preference {
-    pub(crate) fn new(metric: Metric, has_leader_work: bool) -> Preference {
+    pub(super) fn new(metric: Metric, has_leader_work: bool) -> Preference {
         Preference {
             metric,
             has_leader_work,
@@ -70,32 +70,13 @@ impl Preference {
             false => metric,
         }
     }
-
-    pub(crate) fn work(&self) -> &WorkSummary {
-        &self.work
-    }
 }
 
 fn can_work(metric: Metric, interest: Interest) -> bool {
     interest == Interest::Working && metric < Metric::FAILED
 }
 
-impl Replica {
-    /// The last [`Input::SetAvailability`](crate::Input::SetAvailability).
-    pub fn availability(&self) -> Availability {
-        self.preference.availability
-    }
-
-    /// The last [`Input::SetInterest`](crate::Input::SetInterest).
-    pub fn interest(&self) -> Interest {
-        self.preference.interest
-    }
-
-    /// The last [`Input::SetWork`](crate::Input::SetWork).
-    pub fn work(&self) -> &WorkSummary {
-        &self.preference.work
-    }
-
+impl Steering {
     pub(crate) fn set_work(&mut self, work: WorkSummary) {
         if work.offers != self.work().offers {
             self.preference.published_offers = work.offers.to_field();
@@ -104,21 +85,22 @@ impl Replica {
         self.preference.work = work;
     }
 
-    pub(crate) fn set_interest(&mut self, interest: Interest) {
+    pub(crate) fn set_interest(&mut self, cx: &mut Context, interest: Interest) {
         (self.preference.interest, self.preference.is_outdated) = (interest, true);
-        if interest == Interest::Stopping {
-            // The successor has to know before it gets the lead.
-            self.announcer.skip_status_gap(self.cx.now);
-        }
-        self.cx.outdated.rank = true;
+        cx.outdated.rank = true;
     }
 
-    pub(crate) fn set_preference(&mut self, metric: Metric, availability: Availability) {
+    pub(crate) fn set_preference(
+        &mut self,
+        cx: &mut Context,
+        metric: Metric,
+        availability: Availability,
+    ) {
         if availability != self.preference.availability {
-            (self.preference.since, self.preference.is_outdated) = (self.cx.now, true);
+            (self.preference.since, self.preference.is_outdated) = (cx.now, true);
         }
         (self.preference.metric, self.preference.availability) = (metric, availability);
-        self.cx.metric = match availability {
+        cx.metric = match availability {
             Availability::Unresponsive | Availability::Failed | Availability::Stalled => {
                 Metric::FAILED
             }
@@ -128,44 +110,34 @@ impl Replica {
                 Metric::STEPPED_DOWN
             }
         };
-        self.cx.outdated.rank = true;
+        cx.outdated.rank = true;
     }
 
     /// The metric by which another node is ranked.
-    pub(crate) fn rank_of(&self, node: &ActiveNode) -> Metric {
+    pub(super) fn rank_of(&self, cx: &Context, node: &ActiveNode) -> Metric {
         self.preference
-            .rank(node.metric, self.cx.presence.interest(&node.name))
+            .rank(node.metric, cx.presence.interest(&node.name))
     }
 
     /// The metric by which this node is ranked.
-    pub(crate) fn own_rank(&self) -> Metric {
-        self.preference.rank(self.cx.metric, self.interest())
+    pub(super) fn own_rank(&self, cx: &Context) -> Metric {
+        self.preference.rank(cx.metric, self.interest())
     }
 
     /// Whether this node hands over to a better one without any wait.
-    pub(super) fn gives_way(&self) -> bool {
-        self.availability() != Availability::Ready || self.own_rank() != self.preference.metric
-    }
-
-    /// Whether a node that could lead has arrived, changed or departed in this step.
-    pub(super) fn has_news_of_nodes(&self) -> bool {
-        self.cx
-            .presence
-            .pending_events()
-            .iter()
-            .any(|event| event.node().role != OBSERVER)
+    pub(super) fn has_stepped_down(&self, cx: &Context) -> bool {
+        self.availability() != Availability::Ready || self.own_rank(cx) != self.preference.metric
     }
 
     /// Decides whether idle nodes rank behind the others, and whether this node lacks work.
-    pub(crate) fn look_for_workers(&mut self) {
+    pub(crate) fn update_workers(&mut self, cx: &mut Context) {
         let has_changed = std::mem::take(&mut self.preference.is_outdated);
-        if has_changed || self.has_news_of_nodes() || self.is_last_match_gone() {
-            self.find_worker();
-            self.find_better_offers(has_changed);
+        if has_changed || has_news_of_nodes(cx) || self.is_last_match_gone(cx) {
+            self.find_worker(cx);
+            self.find_better_offers(cx, has_changed);
         }
         let preference = &self.preference;
-        let is_due =
-            |since| preference.lacks_work || !self.cx.leads() || self.cx.now >= since + START_GRACE;
+        let is_due = |since| preference.lacks_work || !cx.leads() || cx.now >= since + START_GRACE;
         // A voter from before interests would take the reserved metric for an ordinary one.
         let lacks_work = preference.prefers_workers
             && preference
@@ -173,22 +145,22 @@ impl Replica {
                 .as_ref()
                 .is_some_and(|it| is_due(it.1));
         if lacks_work != preference.lacks_work {
-            (self.preference.lacks_work, self.preference.since) = (lacks_work, self.cx.now);
-            self.set_preference(self.preference.metric, self.availability());
+            (self.preference.lacks_work, self.preference.since) = (lacks_work, cx.now);
+            self.set_preference(cx, self.preference.metric, self.availability());
         }
     }
 
     /// Whether `outdone_by` or `worker` names a node that is offline. Unwatched nodes depart without a presence event.
-    fn is_last_match_gone(&self) -> bool {
+    fn is_last_match_gone(&self, cx: &Context) -> bool {
         let better = self.preference.outdone_by.iter().map(|(name, _)| name);
         let mut matches = better.chain(&self.preference.worker);
-        matches.any(|name| self.cx.presence.get(name).is_none())
+        matches.any(|name| cx.presence.get(name).is_none())
     }
 
-    fn find_better_offers(&mut self, have_own_changed: bool) {
+    fn find_better_offers(&mut self, cx: &Context, have_own_changed: bool) {
         let (last, since) = self.preference.outdone_by.take().unzip();
-        let better = self.find_node(last.as_ref(), have_own_changed, |node| {
-            let offers = self.cx.presence.offers(&node.name);
+        let better = find_node(cx, last.as_ref(), have_own_changed, |node| {
+            let offers = cx.presence.offers(&node.name);
             // The nodes of `mqraft` ask whether they lead, but that alone is no work.
             let is_more = |it: &Offers| match self.preference.has_leader_work
                 || self.interest() == Interest::Working
@@ -198,84 +170,106 @@ impl Replica {
             };
             node.metric < Metric::FAILED && offers.is_some_and(is_more)
         });
-        self.preference.outdone_by = better.map(|name| (name, since.unwrap_or(self.cx.now)));
+        self.preference.outdone_by = better.map(|name| (name, since.unwrap_or(cx.now)));
     }
 
-    fn find_worker(&mut self) {
-        self.preference.worker = self.find_node(self.preference.worker.as_ref(), false, |node| {
-            can_work(node.metric, self.cx.presence.interest(&node.name))
+    fn find_worker(&mut self, cx: &mut Context) {
+        self.preference.worker = find_node(cx, self.preference.worker.as_ref(), false, |node| {
+            can_work(node.metric, cx.presence.interest(&node.name))
         });
-        let has_worker =
-            can_work(self.cx.metric, self.interest()) || self.preference.worker.is_some();
-        let prefers_workers = has_worker && !self.has_older_voter();
+        let has_worker = can_work(cx.metric, self.interest()) || self.preference.worker.is_some();
+        let prefers_workers = has_worker && !self.has_older_voter(cx);
         if std::mem::replace(&mut self.preference.prefers_workers, prefers_workers)
             != prefers_workers
         {
-            self.preference.since = self.cx.now;
-            self.cx.outdated.rank = true;
+            self.preference.since = cx.now;
+            cx.outdated.rank = true;
         }
     }
 
     /// Whether a voter does not know of interests. It would keep handing the lead to an idle node.
-    fn has_older_voter(&self) -> bool {
-        let voters = self
-            .cx
+    fn has_older_voter(&self, cx: &Context) -> bool {
+        let voters = cx
             .raft
             .iter()
             .flat_map(|raft| raft.configuration().voters.values());
         self.interest() == Interest::Unknown
             || voters
-                .filter_map(|name| self.cx.presence.get(name.as_str()))
+                .filter_map(|name| cx.presence.get(name.as_str()))
                 .any(|node| {
-                    self.cx.presence.interest(&node.name) == Interest::Unknown
+                    cx.presence.interest(&node.name) == Interest::Unknown
                         && node.role != WITNESS
-                        && self.cx.is_voter(node.key)
-                        && self
-                            .cx
-                            .presence
-                            .has_spoken(node.key, Some(node.name.as_str()))
+                        && cx.is_voter(node.key)
+                        && cx.presence.has_spoken(node.key, Some(node.name.as_str()))
                 })
     }
 
-    /// Searches the nodes that have changed. It searches all others only if asked to, or if the `last` match is gone.
-    fn find_node(
-        &self,
-        last: Option<&Name>,
-        searches_all: bool,
-        matches: impl Fn(&ActiveNode) -> bool,
-    ) -> Option<Name> {
-        let all = (searches_all || last.is_some()).then(|| self.cx.presence.active());
-        let changed = self
-            .cx
-            .presence
-            .pending_events()
-            .iter()
-            .map(|event| &event.node().name);
-        let likely = last
-            .into_iter()
-            .chain(changed)
-            .filter_map(|name| self.cx.presence.get(name.as_str()));
-        likely
-            .chain(all.into_iter().flatten())
-            .find(|node| matches(node))
-            .map(|node| node.name.clone())
-    }
-
-    /// Whether another node has announced that it is shutting down.
-    pub(crate) fn is_shutting_down(&self, name: &str) -> bool {
-        self.cx
-            .presence
-            .get(name)
-            .is_some_and(|node| self.cx.presence.interest(&node.name) == Interest::Stopping)
-    }
-
     /// The trouble of a leader that keeps another node from working.
-    pub(crate) fn cancelled_work(&self) -> Option<Trouble> {
-        if self.interest() != Interest::Cancelled || !self.cx.leads() || self.gives_way() {
+    pub(crate) fn cancelled_work(&self, cx: &Context) -> Option<Trouble> {
+        if self.interest() != Interest::Cancelled || !cx.leads() || self.has_stepped_down(cx) {
             return None;
         }
         Some(Trouble::WorkCancelled {
             waiting: self.preference.worker.clone()?,
         })
     }
+
+    pub(crate) fn metric(&self) -> Metric {
+        self.preference.metric
+    }
+
+    pub(crate) fn availability(&self) -> Availability {
+        self.preference.availability
+    }
+
+    pub(crate) fn interest(&self) -> Interest {
+        self.preference.interest
+    }
+
+    pub(crate) fn work(&self) -> &WorkSummary {
+        &self.preference.work
+    }
+
+    /// The work that this node offers, as its status spells it.
+    pub(crate) fn offers(&self) -> &str {
+        &self.preference.published_offers
+    }
+}
+
+/// Whether a node that could lead has arrived, changed or departed in this step.
+fn has_news_of_nodes(cx: &Context) -> bool {
+    cx.presence
+        .pending_events()
+        .iter()
+        .any(|event| event.node().role != OBSERVER)
+}
+
+/// Whether another node has announced that it is shutting down.
+pub(super) fn is_shutting_down(cx: &Context, name: &str) -> bool {
+    cx.presence
+        .get(name)
+        .is_some_and(|node| cx.presence.interest(&node.name) == Interest::Stopping)
+}
+
+/// Searches the nodes that have changed. It searches all others only if asked to, or if the `last` match is gone.
+fn find_node(
+    cx: &Context,
+    last: Option<&Name>,
+    searches_all: bool,
+    matches: impl Fn(&ActiveNode) -> bool,
+) -> Option<Name> {
+    let all = (searches_all || last.is_some()).then(|| cx.presence.active());
+    let changed = cx
+        .presence
+        .pending_events()
+        .iter()
+        .map(|event| &event.node().name);
+    let likely = last
+        .into_iter()
+        .chain(changed)
+        .filter_map(|name| cx.presence.get(name.as_str()));
+    likely
+        .chain(all.into_iter().flatten())
+        .find(|node| matches(node))
+        .map(|node| node.name.clone())
 }

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use raft::{NodeKey, Time};
 
-use super::clear_change::CLEAR_HOLD;
+use crate::steering::clear_change::CLEAR_HOLD;
 
 /// How many hold times an advantage needs that is no larger than its jitter.
 const NOISY_HOLDS: u32 = 8;
@@ -23,7 +23,7 @@ const NOISY_HOLDS: u32 = 8;
 const JITTER_MEMORY: Duration = Duration::from_secs(60);
 
 /// The advantages of several nodes over one reference.
-pub(crate) struct Advantages {
+pub(super) struct Advantages {
     hold: Duration,
     /// Best node first.
     current: Vec<(NodeKey, Advantage)>,
@@ -54,7 +54,7 @@ impl Advantage {
 }
 
 impl Advantages {
-    pub(crate) fn new(hold: Duration) -> Advantages {
+    pub(super) fn new(hold: Duration) -> Advantages {
         Advantages {
             hold,
             current: Vec::new(),
@@ -63,7 +63,7 @@ impl Advantages {
     }
 
     /// Takes the positive margins of all nodes that are better now, best node first.
-    pub(crate) fn update(&mut self, margins: &[(NodeKey, f64)], now: Time) {
+    pub(super) fn update(&mut self, margins: &[(NodeKey, f64)], now: Time) {
         self.jitter
             .retain(|_, (_, at)| now.since(*at) < JITTER_MEMORY);
         let mut previous: BTreeMap<NodeKey, Advantage> = self.current.drain(..).collect();
@@ -128,14 +128,14 @@ impl Advantages {
     }
 
     /// Records since when each advantage has been clear.
-    pub(crate) fn mark_clear(&mut self, clear_since: impl Fn(NodeKey) -> Option<Time>) {
+    pub(super) fn mark_clear(&mut self, clear_since: impl Fn(NodeKey) -> Option<Time>) {
         for (key, advantage) in &mut self.current {
             advantage.clear_since = clear_since(*key);
         }
     }
 
     /// Makes the hold time of some nodes begin again.
-    pub(crate) fn restart(&mut self, is_meant: impl Fn(NodeKey) -> bool, now: Time) {
+    pub(super) fn restart(&mut self, is_meant: impl Fn(NodeKey) -> bool, now: Time) {
         for (_, advantage) in self.current.iter_mut().filter(|(key, _)| is_meant(*key)) {
             (advantage.since, advantage.steady_since) = (now, now);
             advantage.was_restarted = true;
@@ -143,7 +143,7 @@ impl Advantages {
     }
 
     /// The nodes that are better, best first, each with the time at which its advantage has lasted.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (NodeKey, Time)> + Clone {
+    pub(super) fn iter(&self) -> impl Iterator<Item = (NodeKey, Time)> + Clone {
         let current = self.current.iter();
         current.map(|(key, advantage)| (*key, advantage.lasted_at(self.hold)))
     }
