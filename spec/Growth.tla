@@ -5,7 +5,7 @@
 (* The founder votes alone.  Other nodes join as learners, and the leader  *)
 (* gives votes to one, three or five.  Nodes start, are killed, stop in    *)
 (* good order and lose their disks.  The rules are those of growth.rs and  *)
-(* leaving.rs in crates/replica/src/replica.                               *)
+(* departure.rs in crates/replica/src/steering.                            *)
 (*                                                                         *)
 (* Joint shows that any change of voters is safe, so here it is one step,  *)
 (* which needs a running majority of the old voters and of the new.  The   *)

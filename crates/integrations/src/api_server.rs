@@ -2,7 +2,7 @@
 //!
 //! A node that leads, or does not know yet that it was replaced, has a session in which requests come. What
 //! is asked is read here and handed to the node as a [`LeaderTask`], also where it is only to be refused: so
-//! nothing is answered by a leader that has been replaced (`replica/serve/tasks.rs` says why, and why nothing is
+//! nothing is answered by a leader that has been replaced (`replica/src/server/tasks.rs` says why, and why nothing is
 //! done twice). What may be older than [`LIFETIME`] is not looked at (`age.rs`).
 
 use std::collections::{BTreeMap, VecDeque};

@@ -5,7 +5,8 @@
 //! the resulting [`Effect`]s. It never touches a clock, a random source, a socket or a file. The
 //! `raft-over-mqtt` library provides those in production, and the simulator does in tests.
 //!
-//! - `replica` combines the modules below into a node. Start there.
+//! - `replica` combines the parts of a node, which ARCHITECTURE.md draws. Start there.
+//! - `interface` has the types through which a runtime drives a node, and `context` the state that all parts share.
 //! - `formation` creates a new cluster.
 //! - `split_brain` handles a second cluster, or a diverged log, under the same name.
 //! - `presence` tracks which nodes are online.

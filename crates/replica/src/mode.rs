@@ -15,15 +15,18 @@ pub enum Mode {
     ///
     /// | subject | rule | where |
     /// |---|---|---|
-    /// | lost majority | A cluster without keys is replaced. | `split_brain/refound.rs` |
-    /// | founding | An empty node waits only for a cluster that has keys. | `formation/auto.rs` |
-    /// | lease | It needs recent contact with the broker, and always grows for stalls. | `split_brain/contact.rs`, `pair/lone.rs`, `leadership/stalls.rs` |
-    /// | fencing tokens | They continue above those of earlier clusters. | `status/hint.rs`, `status/board.rs`, `identity/founding.rs` |
-    /// | votes | They follow the running nodes quickly. | `members/growth.rs`, `members/autopilot.rs` |
-    /// | take-over | The program can order one with any number of voters, and the losers rejoin. | `survivors.rs`, `split_brain/rejoin.rs` |
-    /// | lost keys | They are not waited for if they have ended with their processes. | `ephemeral.rs` |
-    /// | two clusters | One with keys keeps its precedence while it is offline. | `split_brain/handshake.rs` |
-    /// | problems | Their remedies name the library's calls. | `status/troubles.rs` |
+    /// | lost majority | A cluster without keys is replaced. | `split_brain/refound.rs`, `split_brain/mod.rs` |
+    /// | founding | An empty node waits only for a cluster that has keys. | `formation/auto.rs`, `context/mod.rs` |
+    /// | lease | It needs recent contact with the broker, and silence of other clusters. | `split_brain/contact.rs`, `split_brain/mod.rs`, `replica/split_brain.rs`, `pair/lone.rs`, `pair/situation.rs` |
+    /// | length of the lease | It always grows for stalls, but not beyond what every member waits out. | `lease_policy/stalls.rs`, `lease_policy/failover.rs` |
+    /// | elections | The timeout covers the lease, and a leader rides out an outage of the broker. | `context/mod.rs` |
+    /// | `replicas` | Every node answers the polls for backing. | `backing/polls.rs` |
+    /// | fencing tokens | They continue above those of earlier clusters. | `replica/announce.rs`, `replica/status.rs`, `replica/identity/founding.rs` |
+    /// | votes | They follow the running nodes quickly, and a forgotten learner joins again. | `steering/growth.rs`, `steering/autopilot.rs`, `steering/metric_votes.rs` |
+    /// | take-over | The program can order one with any number of voters, and the losers rejoin. | `replica/take_over.rs`, `replica/split_brain.rs`, `split_brain/rejoin.rs` |
+    /// | lost keys | They are not waited for if they have ended with their processes. | `replica/take_over.rs`, `replica/inputs.rs`, `survivors/holders.rs` |
+    /// | two clusters | One with keys keeps its precedence while it is offline, and requests for keys wait until the clusters have merged. | `split_brain/handshake.rs`, `split_brain/retire.rs`, `replica/requests.rs` |
+    /// | problems | Their remedies name the library's calls. | `replica/troubles.rs` |
     Elect,
 }
 

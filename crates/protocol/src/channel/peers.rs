@@ -15,7 +15,7 @@
 //! ```
 //!
 //! A newly admitted incarnation ends the one before it: two processes that share a data directory
-//! do not take turns. When they hear of each other one of them stops (`replica/identity/duplicates.rs`), and
+//! do not take turns. When they hear of each other one of them stops (`replica/src/duplicates.rs`), and
 //! with the end of its session the other may prove itself again.
 //!
 //! A kept frame may be an old one of the same process: nothing shows its age. Consensus and

@@ -1,5 +1,5 @@
 //! Leases as all nodes agree on them: which there are, how long each lives, and what goes with it.
-//! When one ends is for the leader's clock to say (`replica/serve/lease_clock.rs`); that it has ended, the log.
+//! When one ends is for the leader's clock to say (`replica/src/server/lease_clock.rs`); that it has ended, the log.
 
 use std::collections::{BTreeMap, BTreeSet};
 

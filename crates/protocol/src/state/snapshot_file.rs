@@ -11,7 +11,7 @@
 //!
 //! [`Download`] is how a client gets the state from a node: in chunks, a few at a time, each asked
 //! for again until it is there. The node keeps the copy that it was asked for and nothing about the
-//! client (`replica/disk/export.rs`).
+//! client (`replica/src/disk/export.rs`).
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -215,7 +215,7 @@ pub struct Part {
     pub data: Bytes,
 }
 
-/// What decides which of two processes under one key goes on; see `replica/identity/duplicates.rs`.
+/// What decides which of two processes under one key goes on; see `replica/src/duplicates.rs`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct Duplicate {
     /// It has known a leader for long.

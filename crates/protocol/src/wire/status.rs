@@ -202,7 +202,7 @@ impl fmt::Display for Problem {
     }
 }
 
-/// Asks one node, or all, to prove that they live; see `replica/members/roll_call.rs`.
+/// Asks one node, or all, to prove that they live; see `replica/src/roll_call`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct RollCall {
     /// A number that the answer is to contain.

@@ -165,7 +165,7 @@ impl Backing {
     }
 
     /// Has presence check the members that do not answer, since their wills may never arrive.
-    fn check_silent_members(&mut self, cx: &mut Context) {
+    fn check_silent_members(&self, cx: &mut Context) {
         let Some(census) = &self.census else {
             return;
         };

@@ -2,7 +2,7 @@
 //!
 //! Of the empty nodes that hear each other the one with the smallest name founds the cluster alone,
 //! after it has listened for [`LISTEN`]; the others join it without a vote, and get one as
-//! `replica/members/growth.rs` has it. Where a broker was not there for it before, it listens for [`LISTEN_LONG`]: the
+//! `steering/growth.rs` has it. Where a broker was not there for it before, it listens for [`LISTEN_LONG`]: the
 //! broker may have just started, and the nodes of a cluster be about to connect again. No node founds while
 //! there are signs of a cluster that may come back:
 //!

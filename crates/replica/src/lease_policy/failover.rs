@@ -28,7 +28,7 @@ pub(super) enum FailoverLease {
 
 impl LeasePolicy {
     pub(super) fn lease_for_failover(
-        &mut self,
+        &self,
         cx: &Context,
         agreed: AgreedSettings,
         measured: Measured,
@@ -92,7 +92,7 @@ impl LeasePolicy {
 
     /// Sends heartbeats more often while stalls are expected, which leaves more of the election timeout for a stall.
     /// Rare heartbeats leave enough, and an interval that the user has set stays.
-    pub(super) fn fit_heartbeats(&mut self, cx: &mut Context) {
+    pub(super) fn fit_heartbeats(&self, cx: &mut Context) {
         let configured = cx.options.heartbeat_interval;
         let is_derived = self.failover.map(Failover::heartbeat_interval) == Some(configured);
         let is_hurried = is_derived

@@ -93,7 +93,7 @@ impl LeasePolicy {
         let (now, me, leads) = (cx.now, raft.me(), raft.leads());
         let (lease, contact) = (
             raft.settings().settings.lease(),
-            self.leader_contact(cx, can_work, passed_heartbeat, raft),
+            leader_contact(cx, can_work, passed_heartbeat, raft),
         );
         let is_back = |former: &LeaderContact| {
             let (key, incarnation) = former.process;
@@ -127,22 +127,6 @@ impl LeasePolicy {
             (false, true) => {}
             (false, false) => self.stalls.predecessor = leads.then_some(before),
         }
-    }
-
-    fn leader_contact(
-        &self,
-        cx: &Context,
-        can_work: bool,
-        passed_heartbeat: Option<Time>,
-        raft: &Raft,
-    ) -> Option<LeaderContact> {
-        let leader = raft.leader().filter(|_| can_work)?;
-        let at = match cx.mode.is_elect() && raft.leads() {
-            true => passed_heartbeat,
-            false => raft.contact_at(),
-        };
-        let process = (leader, cx.endpoint.peers.incarnation(leader));
-        Some(LeaderContact { process, at: at? })
     }
 
     fn on_silence(&mut self, cx: &mut Context, length: Duration, kind: Silence) {
@@ -215,4 +199,19 @@ pub(super) fn find_older_release(cx: &Context) -> Option<NodeKey> {
         .flat_map(|it| it.configuration().all_members());
     let mut nodes = members.chain(cx.presence.active().map(|node| node.key));
     nodes.find(|key| cx.endpoint.peers.knows_long_lease(*key) == Some(false))
+}
+
+fn leader_contact(
+    cx: &Context,
+    can_work: bool,
+    passed_heartbeat: Option<Time>,
+    raft: &Raft,
+) -> Option<LeaderContact> {
+    let leader = raft.leader().filter(|_| can_work)?;
+    let at = match cx.mode.is_elect() && raft.leads() {
+        true => passed_heartbeat,
+        false => raft.contact_at(),
+    };
+    let process = (leader, cx.endpoint.peers.incarnation(leader));
+    Some(LeaderContact { process, at: at? })
 }

@@ -1,5 +1,5 @@
 //! The nodes that are online, as agreed: one key per node under [`NODES`], written by the leader
-//! alone (`replica/members/roll_call.rs`), and so the same on every node at the same revision.
+//! alone (`roll_call`), and so the same on every node at the same revision.
 //!
 //! The value is JSON, so that any client of the state can read it:
 //!

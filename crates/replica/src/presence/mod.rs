@@ -16,7 +16,7 @@
 //!   it is alive, or the old one has ended. If the birth has long been unproved by then, it is
 //!   treated as a replay and the node is offline.
 //!
-//! The leader challenges all nodes (`replica/members/roll_call.rs`). Most other nodes challenge
+//! The leader challenges all nodes (`roll_call`). Most other nodes challenge
 //! only those that claim to be voters, and take the rest from the replicated list (`agreed.rs`).
 
 pub(crate) mod agreed;

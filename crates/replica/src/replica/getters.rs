@@ -157,7 +157,7 @@ impl Replica {
     /// The nodes that are online by this node's copy of the state. The list is empty on a witness, and while a member
     /// runs a build that does not know it.
     pub fn agreed(&self) -> &Agreed {
-        &self.roll_call.agreed()
+        self.roll_call.agreed()
     }
 
     /// The last [`Input::SetAvailability`](crate::Input::SetAvailability).

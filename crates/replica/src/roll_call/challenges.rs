@@ -35,14 +35,14 @@ impl RollCall {
     }
 
     /// A running node is back after a time without any session, so it challenges all nodes that it watches.
-    pub(crate) fn on_reconnected(&mut self, cx: &mut Context) {
+    pub(crate) fn on_reconnected(&self, cx: &mut Context) {
         let watching = self.watching(cx.raft.as_ref());
         cx.presence
             .on_reconnected(|node| watching.watches(node), cx.now);
     }
 
     /// This node has lost one of several brokers.
-    pub(crate) fn on_link_lost(&mut self, cx: &mut Context, link: Link) {
+    pub(crate) fn on_link_lost(&self, cx: &mut Context, link: Link) {
         let watching = self.watching(cx.raft.as_ref());
         cx.presence
             .on_link_lost(link, |node| watching.watches(node), cx.now);

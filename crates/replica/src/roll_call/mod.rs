@@ -69,7 +69,7 @@ impl Watching<'_> {
 
 impl RollCall {
     /// Counts the listed nodes as online until they fail a challenge.
-    fn adopt_agreed(&mut self, cx: &mut Context) {
+    fn adopt_agreed(&self, cx: &mut Context) {
         for node in self.agreed.nodes() {
             if node.name != cx.endpoint.name {
                 cx.presence.adopt(node, cx.now);

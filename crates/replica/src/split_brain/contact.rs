@@ -61,7 +61,7 @@ struct Session {
     heartbeats: VecDeque<Time>,
     /// The newest heartbeat that has passed it.
     passed: Option<Time>,
-    /// When the first one was confirmed. The leader then publishes its term (`replica/status/hint.rs`).
+    /// When the first one was confirmed. The leader then publishes its term (`announcer/hint.rs`).
     first_confirmed_at: Option<Time>,
     /// The leader that was asked whether it is exclusive, and when.
     asked: Option<(NodeKey, Time)>,

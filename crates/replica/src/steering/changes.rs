@@ -93,7 +93,7 @@ impl Steering {
         for operation in &change.members {
             match operation {
                 MemberOperation::Add { who, witness } => {
-                    let Some((key, name)) = self.online_node(cx, facts, roll_call, who)? else {
+                    let Some((key, name)) = online_node(cx, facts, roll_call, who)? else {
                         let why = format!(
                             "{who} is not there: run `mqraft join` on that machine, or start it with the cluster's name and key, and without --voters"
                         );
@@ -153,34 +153,6 @@ impl Steering {
             }
         }
         Ok(steps)
-    }
-
-    /// The online node that `who` names, whether or not it is a member.
-    fn online_node(
-        &self,
-        cx: &Context,
-        facts: Facts,
-        roll_call: &RollCall,
-        who: &str,
-    ) -> Result<Option<(NodeKey, String)>, Answer> {
-        let has_proved_alive = |node: &ActiveNode| match cx.presence.standing(&node.name) {
-            Standing::There(proved, _) => proved.key == node.key,
-            Standing::Doubtful | Standing::Gone => false,
-        };
-        let nodes = roll_call.active_nodes(cx, facts.can_work, cx.term());
-        let found: Vec<&ActiveNode> = nodes
-            .iter()
-            .filter(|node| refers_to(who, node.name.as_str(), node.key))
-            // An observer without a disk holds no log.
-            .filter(|node| node.role != OBSERVER)
-            // The agreed list may be that of a restored snapshot, or of a former leader.
-            .filter(|node| cx.is_member(node.key) || has_proved_alive(node))
-            .collect();
-        match found.as_slice() {
-            [] => Ok(None),
-            [node] => Ok(Some((node.key, node.name.to_string()))),
-            _ => Err(Answer::Refused(format!("{who} is ambiguous"))),
-        }
     }
 
     pub(crate) fn on_change_done(&mut self, cx: &mut Context, id: ChangeId) {
@@ -370,5 +342,32 @@ fn explain(cx: &Context, error: ChangeError) -> String {
         ChangeError::Settings => {
             "a lease lasts 10 ms to 10 min, and clocks drift less than 100,000 ppm".to_owned()
         }
+    }
+}
+
+/// The online node that `who` names, whether or not it is a member.
+fn online_node(
+    cx: &Context,
+    facts: Facts,
+    roll_call: &RollCall,
+    who: &str,
+) -> Result<Option<(NodeKey, String)>, Answer> {
+    let has_proved_alive = |node: &ActiveNode| match cx.presence.standing(&node.name) {
+        Standing::There(proved, _) => proved.key == node.key,
+        Standing::Doubtful | Standing::Gone => false,
+    };
+    let nodes = roll_call.active_nodes(cx, facts.can_work, cx.term());
+    let found: Vec<&ActiveNode> = nodes
+        .iter()
+        .filter(|node| refers_to(who, node.name.as_str(), node.key))
+        // An observer without a disk holds no log.
+        .filter(|node| node.role != OBSERVER)
+        // The agreed list may be that of a restored snapshot, or of a former leader.
+        .filter(|node| cx.is_member(node.key) || has_proved_alive(node))
+        .collect();
+    match found.as_slice() {
+        [] => Ok(None),
+        [node] => Ok(Some((node.key, node.name.to_string()))),
+        _ => Err(Answer::Refused(format!("{who} is ambiguous"))),
     }
 }

@@ -53,6 +53,7 @@ pub(super) struct Departure {
 }
 
 /// How far a node has come in passing its vote on.
+#[expect(clippy::large_enum_variant, reason = "it is only returned")]
 pub(super) enum VotePassing {
     /// There is nothing left to wait for.
     Done,

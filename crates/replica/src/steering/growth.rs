@@ -26,6 +26,7 @@ use raft::{Configuration, Follower, MemberChange, Members, NodeKey, Raft};
 use crate::context::{Context, WITNESS};
 use crate::interface::Autopilot;
 use crate::presence::ActiveNode;
+use crate::steering::joining::wants_to_join;
 use crate::steering::{Facts, Steering};
 
 /// The number of voters to which a cluster grows.
@@ -280,7 +281,7 @@ impl Steering {
         let is_weak = |voters: &Members| (1..3).contains(&voters.len());
         let could_vote =
             |node: &&ActiveNode| raft.configuration().is_member(node.key) && node.role != WITNESS;
-        let is_missing = (raft.leads() || self.wants_to_join(cx, facts))
+        let is_missing = (raft.leads() || wants_to_join(cx, facts))
             && cx.grows()
             && self.shrinks_with_nodes(cx)
             && self.target_voters() >= 3

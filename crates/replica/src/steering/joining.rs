@@ -29,21 +29,9 @@ pub(super) struct Joining {
 }
 
 impl Steering {
-    /// Whether this node should become a member. With a fixed list of voters it stays an observer, unless it replaces
-    /// the second node of a pair.
-    pub(super) fn wants_to_join(&self, cx: &Context, facts: Facts) -> bool {
-        let me = cx.endpoint.key;
-        let raft = cx.raft.as_ref();
-        let is_outside = raft.is_some_and(|raft| !raft.configuration().is_member(me));
-        let is_wanted = || (cx.lobby.is_auto() && cx.grows()) || facts.replaces_peer;
-        // By an outdated list of members, all nodes of a crowd would find room.
-        let waits = cx.presence.rush.has_begun() && raft.is_some_and(Raft::is_behind);
-        is_outside && !waits && is_wanted() && cx.phase == Phase::Running
-    }
-
     /// Asks the leader to add this node, while the cluster needs more members.
     pub(crate) fn ask_to_join(&mut self, cx: &mut Context, facts: Facts, roll_call: &RollCall) {
-        if !self.wants_to_join(cx, facts) || !cx.is_led() || self.departures.own.is_some() {
+        if !wants_to_join(cx, facts) || !cx.is_led() || self.departures.own.is_some() {
             self.joining.ask_at = None;
             return;
         }
@@ -125,4 +113,16 @@ pub(super) fn own_request_has_ended(cx: &Context) -> bool {
     let is_own =
         |effect: &Effect| matches!(effect, Effect::Done { token, .. } if *token == OWN_REQUEST);
     cx.effects.iter().any(is_own)
+}
+
+/// Whether this node should become a member. With a fixed list of voters it stays an observer, unless it replaces
+/// the second node of a pair.
+pub(super) fn wants_to_join(cx: &Context, facts: Facts) -> bool {
+    let me = cx.endpoint.key;
+    let raft = cx.raft.as_ref();
+    let is_outside = raft.is_some_and(|raft| !raft.configuration().is_member(me));
+    let is_wanted = || (cx.lobby.is_auto() && cx.grows()) || facts.replaces_peer;
+    // By an outdated list of members, all nodes of a crowd would find room.
+    let waits = cx.presence.rush.has_begun() && raft.is_some_and(Raft::is_behind);
+    is_outside && !waits && is_wanted() && cx.phase == Phase::Running
 }

@@ -17,7 +17,7 @@ use crate::context::Context;
 use crate::interface::HandOver;
 use crate::steering::advantage::Advantages;
 use crate::steering::growth::{MAX_GONE, could_take_vote};
-use crate::steering::joining::{join_timeout, request_membership};
+use crate::steering::joining::{join_timeout, request_membership, wants_to_join};
 use crate::steering::{Action, Facts, Steering};
 
 /// How long a node of a large site waits for each better one to join first, in broadcasts.
@@ -82,7 +82,7 @@ impl Steering {
     pub(super) fn join_by_metric(&mut self, cx: &mut Context, facts: Facts) -> Option<Action> {
         let (me, votes) = (cx.endpoint.key, &self.metric_votes);
         let (_, lasted_at) = votes.advantages.iter().find(|(key, _)| *key == me)?;
-        if !self.wants_to_join(cx, facts) || !cx.is_led() || self.leaving.is_some() {
+        if !wants_to_join(cx, facts) || !cx.is_led() || self.leaving.is_some() {
             return None;
         }
         let ahead = votes.advantages.iter().take_while(|(key, _)| *key != me);

@@ -226,6 +226,37 @@ fn the_pure_crates_read_no_clock_and_draw_no_chance() {
     }
 }
 
+/// The parts of a node must stay independent of the type that combines them.
+#[test]
+fn only_the_folder_of_replica_names_it_and_steps_raft() {
+    let root = crates().join("replica/src");
+    let is_exempt = |path: &PathBuf| {
+        let exempt = ["replica", "lib.rs", "fuzzing.rs"];
+        exempt.iter().any(|it| path.starts_with(root.join(it)))
+    };
+    let parts = Vec::from_iter(sources(&root).into_iter().filter(|it| !is_exempt(it)));
+    assert!(parts.contains(&root.join("steering/mod.rs")));
+    for path in parts {
+        let text = fs::read_to_string(&path).expect("a source file");
+        let code = text.lines().filter(|it| !it.trim_start().starts_with("//"));
+        for line in code {
+            let mut words = line.split(|c: char| !c.is_alphanumeric());
+            assert!(
+                !words.any(|it| it == "Replica") && !line.contains("crate::replica"),
+                "{} names Replica: {line}",
+                path.display()
+            );
+            // Only the context gives a part access to Raft.
+            let steps = line.contains(".step(") || line.contains("Raft::step");
+            assert!(
+                !(steps && text.contains("Context")),
+                "{} steps Raft: {line}",
+                path.display()
+            );
+        }
+    }
+}
+
 fn sources(dir: &Path) -> Vec<PathBuf> {
     let mut files = Vec::new();
     for entry in fs::read_dir(dir).expect("src/") {
