@@ -18,5 +18,5 @@ LC_ALL=C sort "$MQRAFT_FINGERPRINTS"
 
 for kind in '' --auto --sites --plant --pair --take-over --elect --newcomers --replicas; do
   printf 'sim %-12s' "$kind"
-  cargo run --locked --quiet -p sim -- --seeds "0..$seeds" --seconds 60 ${kind:+"$kind"} | grep ^fingerprint
+  cargo run --release --locked --quiet -p sim -- --seeds "0..$seeds" --seconds 60 ${kind:+"$kind"} | grep ^fingerprint
 done

@@ -37,10 +37,12 @@ impl Fingerprint {
                         ..publish.clone()
                     });
                 }
-                // After an event, a runtime asks the node what has changed.
-                Effect::Event(event) => self.mix((event, node.facts(), node.consumers())),
                 other => self.mix(other),
             }
+        }
+        // After an event, a runtime asks the node what has changed.
+        if effects.iter().any(|it| matches!(it, Effect::Event(_))) {
+            self.mix((node.facts(), node.consumers()));
         }
         let leases = (node.lease(), node.finishing_lease(), node.held_epoch());
         self.mix((node.next_deadline(), leases, node.read_pause()));
