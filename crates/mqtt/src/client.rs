@@ -1,6 +1,7 @@
 //! Session after session: connect, carry messages, wait, connect again.
 
 use std::fmt;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -110,7 +111,9 @@ fn start(options: Options, setup: Setup) -> Result<(Publisher, Events), OptionsE
         last_epoch: SessionEpoch(0),
         subscribes_at_qos_0: false,
     };
-    rt::spawn_on(&runtime, runner.run());
+    // Boxed, so that the crates above can share this type of task.
+    let running: Pin<Box<dyn Future<Output = ()> + Send>> = Box::pin(runner.run());
+    rt::spawn_on(&runtime, running);
     let publisher = Publisher {
         link: Arc::clone(&link),
         in_background: false,

@@ -27,7 +27,7 @@ use mqtt::rt;
 use replica::{Change, KeyRing, Members, Reading, Survey};
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
-use crate::boxed::Boxed;
+use crate::boxed::{Boxed, boxed};
 use crate::brokers::connection::Mqtt;
 use crate::brokers::setup::checked;
 use crate::error::{Error, Result};
@@ -165,13 +165,13 @@ impl Client {
                 #[cfg(unix)]
                 Some(socket) => {
                     let relay = relay::Relay::connect(socket, target, observed.clone()).await?;
-                    rt::spawn(relay.run(asked, ordered));
+                    rt::spawn(boxed(relay.run(asked, ordered)));
                     timeout.fitted_to(observed.commit_time.get() / 2)
                 }
                 None => {
                     let engine = Engine::connect(target, observed.clone()).await?;
                     let timeout = engine.timeout;
-                    rt::spawn(Task::new(engine).run(asked, ordered));
+                    rt::spawn(boxed(Task::new(engine).run(asked, ordered)));
                     timeout
                 }
             };

@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 use tokio::sync::watch;
 
 use super::listening::{MAX_ADDRESSES, is_callable};
+use crate::boxed::unblock;
 use crate::files::archive::replace_file;
 use crate::log::Log;
 
@@ -112,7 +113,7 @@ pub(super) async fn keep(data_dir: PathBuf, mut book: watch::Receiver<Book>, log
             data_dir.join(FILE),
             book.borrow_and_update().to_json().to_string(),
         );
-        let written = mqtt::rt::spawn_blocking(move || replace_file(path, text.as_bytes())).await;
+        let written = unblock(move || replace_file(path, text.as_bytes())).await;
         if let Ok(Err(error)) = written
             && !std::mem::replace(&mut has_failed, true)
         {

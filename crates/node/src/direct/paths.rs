@@ -22,6 +22,7 @@ use super::calling::{call_given, call_learned};
 use super::listening::{Listening, Port};
 use super::pass::{SharedKeys, local_names};
 use super::setting::Setting;
+use crate::boxed::{boxed, unblock};
 use crate::error::{Error, Result};
 use crate::log::Log;
 
@@ -81,7 +82,7 @@ impl Prepared {
             forbidden: owner.topics.flags(),
         };
         let (data_dir, writer) = (owner.data_dir.to_owned(), owner.former.unwrap_or(owner.key));
-        let reading = mqtt::rt::spawn_blocking(move || (Book::read(&data_dir, writer), data_dir));
+        let reading = unblock(move || (Book::read(&data_dir, writer), data_dir));
         let (mut book, data_dir) = reading.await.map_err(|_| Error::Closed)?;
         book.owner = owner.key;
         book.nodes.retain(|_, _| !setting.is_local_only);
@@ -113,18 +114,19 @@ impl Prepared {
         let hub = Hub::new(setup, options.keep_alive);
         let mut tasks = JoinSet::new();
         for listener in names.iter().filter_map(|name| Listener::local(name)) {
-            tasks.spawn(hub.clone().listen(listener));
+            tasks.spawn(boxed(hub.clone().listen(listener)));
         }
         for mut given in setting.mqtt.nodes().cloned() {
             given.connect_timeout = CALL_TIME;
-            tasks.spawn(call_given(hub.clone(), given, log.clone()));
+            tasks.spawn(boxed(call_given(hub.clone(), given, log.clone())));
         }
         let (state, mut listening) = watch::channel(Listening::default());
         if !setting.is_local_only {
             listening.mark_changed();
         }
         if let Some(port) = port {
-            tasks.spawn(port.serve(hub.clone(), setting.clone(), state.clone(), log.clone()));
+            let serving = port.serve(hub.clone(), setting.clone(), state.clone(), log.clone());
+            tasks.spawn(boxed(serving));
         }
         let (book, mut changes) = watch::channel(book);
         // Its owner may be new.
@@ -133,7 +135,7 @@ impl Prepared {
         }
         let mut paths = DirectPaths {
             has_broker: setting.mqtt.nodes().count() < setting.mqtt.brokers.len(),
-            writer: mqtt::rt::spawn(book::keep(data_dir, changes, log.clone())),
+            writer: mqtt::rt::spawn(boxed(book::keep(data_dir, changes, log.clone()))),
             listening: (state, listening),
             hub,
             name,
@@ -419,7 +421,7 @@ impl DirectPaths {
                 .retain(|it| it.ip().is_loopback() || !self.setting.is_insecure);
             self.calls.entry(name).or_insert_with(|| {
                 let calling = call_learned(self.hub.clone(), self.options.clone(), called);
-                (entry, self.tasks.spawn(calling))
+                (entry, self.tasks.spawn(boxed(calling)))
             });
         }
     }

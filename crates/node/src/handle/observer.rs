@@ -9,6 +9,7 @@ use mqtt::{Event, Events, Publisher, Qos, rt};
 use replica::{KeyRing, ObserverInput, Session, Tags};
 use tokio::task::JoinHandle;
 
+use crate::boxed::boxed;
 use crate::brokers::connection::Mqtt;
 use crate::brokers::setup::{self, checked, random, subscriptions};
 use crate::clock;
@@ -80,7 +81,11 @@ impl Observer {
             let subscriptions = subscriptions(&filters, Qos::AtMostOnce);
             setup::session(&plan, client_id.as_ref(), session, subscriptions)
         })?;
-        let task = rt::spawn(run(observer, publisher.repeating_while(|| true), events));
+        let task = rt::spawn(boxed(run(
+            observer,
+            publisher.repeating_while(|| true),
+            events,
+        )));
         Ok(Observer { task })
     }
 }

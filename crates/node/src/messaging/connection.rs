@@ -12,6 +12,7 @@ use tokio::sync::{mpsc, watch};
 use super::message::call_error;
 use super::subscription::Route;
 use super::{Endpoint, Message, filter};
+use crate::boxed::boxed;
 use crate::error::{Error, Result};
 use crate::handle::shared::lock;
 use crate::log::outage::Outage;
@@ -52,7 +53,7 @@ impl Connection {
             outage: Outage::default(),
         };
         let (routes, refusals) = (Arc::clone(&router.routes), router.refusals.subscribe());
-        rt::spawn(router.run(queued, closing));
+        rt::spawn(boxed(router.run(queued, closing)));
         Arc::new(Connection {
             calls,
             routes,

@@ -31,7 +31,7 @@ use super::window::Window;
 use super::{
     BUFFER_BYTES, ConsumeOptions, LastWill, Message, MessagingError, Output, PublishOptions,
 };
-use crate::boxed::Boxed;
+use crate::boxed::{Boxed, boxed};
 use crate::clock;
 use crate::error::{Error, Result};
 use crate::handle::leadership::{FINISH_TIMEOUT, Leadership};
@@ -142,7 +142,7 @@ impl<'a> Inbox<'a> {
         // In a task, so that it completes even if this future is dropped.
         if let Some(connection) = self.connection.take() {
             self.hang_ups = 0;
-            let _ = rt::spawn(connection.close()).await;
+            let _ = rt::spawn(boxed(connection.close())).await;
         }
     }
 
@@ -304,7 +304,8 @@ impl<'a> Inbox<'a> {
                 own_topic,
                 ..
             } = self.consumer;
-            rt::spawn(BrokerTraits::test(Arc::clone(endpoint), own_topic.clone()));
+            let testing = BrokerTraits::test(Arc::clone(endpoint), own_topic.clone());
+            rt::spawn(boxed(testing));
             Ok(Connection {
                 events,
                 window,
@@ -510,7 +511,7 @@ impl Drop for Inbox<'_> {
     fn drop(&mut self) {
         if let Some((connection, runtime)) = self.connection.take().zip(Handle::try_current().ok())
         {
-            rt::spawn_on(&runtime, connection.close());
+            rt::spawn_on(&runtime, boxed(connection.close()));
         }
     }
 }

@@ -7,6 +7,7 @@ use tokio::sync::watch;
 use super::connection::Closing;
 use super::message::{call_error, check_topic};
 use super::{Endpoint, MessagingError, PublishOptions};
+use crate::boxed::boxed;
 use crate::error::{Error, Result};
 
 /// The argument of [`Messaging::set_will`](super::Messaging::set_will).
@@ -87,7 +88,7 @@ impl LastWill {
             connected = self.first_connect(&publisher, &mut events) => connected?,
         }
         let (keeper, is_kept) = watch::channel(());
-        rt::spawn(self.keep(publisher, events, is_kept, closing));
+        rt::spawn(boxed(self.keep(publisher, events, is_kept, closing)));
         Ok(keeper)
     }
 

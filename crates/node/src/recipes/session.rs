@@ -13,6 +13,7 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
 
+use crate::boxed::boxed;
 use crate::clock;
 use crate::error::{Error, Result};
 use crate::state::kv::Kv;
@@ -70,13 +71,13 @@ impl Session {
         let granted = kv.grant(ttl).await?;
         let (lease, ttl) = (granted.lease(), Duration::from_millis(granted.grant.ttl_ms));
         let until = Arc::new(watch::Sender::new(Some(granted.until())));
-        let keeper = rt::spawn(keep_alive(
+        let keeper = rt::spawn(boxed(keep_alive(
             kv.clone(),
             lease,
             ttl,
             renewals,
             Arc::clone(&until),
-        ));
+        )));
         Ok(Session {
             inner: Arc::new(Inner {
                 kv,
@@ -154,13 +155,16 @@ impl Session {
     /// until then.
     pub(crate) fn remove_soon(&self, key: Bytes, late: Option<Duration>) {
         let (kv, until) = (self.inner.kv.clone(), self.watch_until());
-        rt::spawn_on(&self.inner.runtime, async move {
-            remove(&kv, &key, &until).await;
-            if let Some(late) = late {
-                tokio::time::sleep(late).await;
+        rt::spawn_on(
+            &self.inner.runtime,
+            boxed(async move {
                 remove(&kv, &key, &until).await;
-            }
-        });
+                if let Some(late) = late {
+                    tokio::time::sleep(late).await;
+                    remove(&kv, &key, &until).await;
+                }
+            }),
+        );
     }
 
     /// A number that no other entry of this session has.
@@ -182,9 +186,12 @@ impl Drop for Inner {
         self.stop();
         // What is held goes soon rather than when its time is over, if the runtime still runs.
         let (kv, lease) = (self.kv.clone(), self.lease);
-        rt::spawn_on(&self.runtime, async move {
-            let _ = kv.revoke(lease).await;
-        });
+        rt::spawn_on(
+            &self.runtime,
+            boxed(async move {
+                let _ = kv.revoke(lease).await;
+            }),
+        );
     }
 }
 

@@ -24,6 +24,7 @@ use replica::{
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
 
+use crate::boxed::unblock;
 use crate::clock;
 use crate::direct::paths::DirectPaths;
 use crate::error::{Error, Result};
@@ -157,7 +158,7 @@ impl Driver {
         self.close(&result).await;
         // Dropping the writer waits for the disk.
         let writer = self.writer;
-        let _ = spawn_blocking(move || drop(writer)).await;
+        let _ = unblock(move || drop(writer)).await;
         // Told to stop, it does; its cluster ends when it is started again.
         let successor = self
             .state

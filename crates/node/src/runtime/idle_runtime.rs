@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tokio::runtime::{Handle, RuntimeFlavor};
 
+use crate::boxed::boxed;
 use crate::log::Log;
 
 /// A runtime that still runs this long after the node's start is taken to keep running.
@@ -21,10 +22,10 @@ pub(super) fn watch(log: &Log) {
         return;
     }
     let (probe, probed) = mpsc::channel::<()>();
-    tokio::spawn(async move {
+    tokio::spawn(boxed(async move {
         tokio::time::sleep(PROBE_AFTER).await;
         drop(probe);
-    });
+    }));
     let log = log.clone();
     // The node works without this check, so a missing thread is no error.
     let _ = std::thread::Builder::new().spawn(move || {

@@ -6,6 +6,8 @@ use std::path::Path;
 
 use bytes::Bytes;
 
+use crate::boxed::unblock;
+
 /// None of these files is longer, unless it is damaged.
 const MAX_BYTES: u64 = 64 << 10;
 
@@ -35,7 +37,7 @@ impl SideFile {
     /// `None` if there is no such file. One that cannot be read is empty.
     pub(crate) async fn read(self, data_dir: &Path) -> Option<Bytes> {
         let path = data_dir.join(self.name());
-        let reading = mqtt::rt::spawn_blocking(move || {
+        let reading = unblock(move || {
             let mut bytes = Vec::new();
             let file = std::fs::File::open(path);
             match file.and_then(|file| file.take(MAX_BYTES).read_to_end(&mut bytes)) {

@@ -15,7 +15,7 @@ use store::{RealDisk, Store, StoreOptions};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
-use crate::boxed::Boxed;
+use crate::boxed::{Boxed, boxed, unblock};
 use crate::brokers::client_id::ClientId;
 use crate::brokers::connection::Mqtt;
 use crate::brokers::inspection::{remove_abandoned_topics, warn_of_trusted_broker};
@@ -394,7 +394,7 @@ impl NodeBuilder {
             return None;
         }
         let (own, root) = (checked.data_dir.clone(), checked.topics.root().to_owned());
-        rt::spawn_blocking(move || default_dir::keys_beside(&own, &root))
+        unblock(move || default_dir::keys_beside(&own, &root))
             .await
             .ok()?
     }
@@ -408,7 +408,7 @@ impl NodeBuilder {
             let dir = self.data_dir.insert(begun.checked.data_dir.clone());
             log.info(&format!("the data directory is {}", dir.display()));
             let folder = dir.parent().map(PathBuf::from);
-            rt::spawn_blocking(move || folder.as_deref().map(remove_abandoned));
+            drop(unblock(move || folder.as_deref().map(remove_abandoned)));
         }
         if let Some(chosen) = begun.checked.timing.chosen() {
             log.info(&chosen);
@@ -444,7 +444,7 @@ impl NodeBuilder {
             heartbeat_interval: begun.checked.timing.raft.heartbeat_interval,
         };
         let node = RaftNode::new(commands, shared, configured, stopped, self.request_timeout);
-        rt::spawn(async move {
+        rt::spawn(boxed(async move {
             let shared = Arc::clone(&handles.shared);
             let inspections = self.inspect_broker(&begun, &messaging, &shared);
             let result = self.live(begun, handles).await;
@@ -459,7 +459,7 @@ impl NodeBuilder {
                 log.stopped(error);
             }
             outcome.send_replace(Some(result.map_err(Arc::new)));
-        });
+        }));
         node
     }
 
@@ -475,7 +475,7 @@ impl NodeBuilder {
             let (messaging, shared) = (messaging.clone(), Arc::clone(shared));
             let topics = (!begun.opened.replica.is_formed()).then(|| begun.checked.topics.clone());
             let checks_broker = self.replicas.is_none() && !self.has_single_broker;
-            tasks.spawn(async move {
+            tasks.spawn(boxed(async move {
                 let endpoint = messaging.endpoint();
                 let tidying = async { remove_abandoned_topics(endpoint, &shared, &topics?).await };
                 let checking = async {
@@ -484,7 +484,7 @@ impl NodeBuilder {
                     }
                 };
                 tokio::join!(checking, tidying);
-            });
+            }));
         }
         tasks
     }
@@ -569,7 +569,7 @@ impl NodeBuilder {
         driver.cluster_log.refounds = self.mode.is_elect();
         let mut others = JoinSet::new();
         for api in apis {
-            others.spawn(api.run());
+            others.spawn(boxed(api.run()));
         }
         driver.run().await
     }
@@ -795,7 +795,7 @@ fn connect(
 }
 
 async fn keep_state(data_dir: PathBuf, root: String) -> Result<PathBuf> {
-    let keeping = rt::spawn_blocking(move || set_aside::keep_state(&data_dir, &root));
+    let keeping = unblock(move || set_aside::keep_state(&data_dir, &root));
     keeping.await.map_err(|_| Error::Closed)?
 }
 
@@ -823,7 +823,7 @@ async fn prepare_direct(
 
 /// Makes the data directory of the node with this key a new node's to use.
 async fn give_up(data_dir: PathBuf, key: NodeKey) -> Result<()> {
-    let giving_up = rt::spawn_blocking(move || {
+    let giving_up = unblock(move || {
         let disk = RealDisk::open(&data_dir).map_err(|source| unreadable(&data_dir, source))?;
         store::give_up(disk, key)
     });
@@ -839,7 +839,7 @@ async fn open_store(
 ) -> Result<(Store<RealDisk>, store::Recovered, bool)> {
     let options = StoreOptions::new(names.id.as_str(), names.cluster.as_str());
     let key = NodeKey(u128::from_be_bytes(random()?));
-    let opening = rt::spawn_blocking(move || {
+    let opening = unblock(move || {
         if is_default {
             default_dir::create_parents(&data_dir);
         }

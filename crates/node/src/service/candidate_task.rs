@@ -17,6 +17,7 @@ use super::candidate::{Candidate, Shared};
 use super::feed::Feed;
 use super::reserver::Reserver;
 use super::{history, replace_record, to_json, wall_ms};
+use crate::boxed::boxed;
 use crate::clock;
 use crate::error::{Error, Result};
 use crate::recipes::lock::Held;
@@ -79,7 +80,7 @@ impl Session {
             dismiss,
         };
         let mut task = JoinSet::new();
-        task.spawn(candidate_task.run());
+        task.spawn(boxed(candidate_task.run()));
         let held = winning.await.map_err(|_| Error::Closed)??;
         Ok(held.of_service(task, reason))
     }

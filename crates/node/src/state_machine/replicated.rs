@@ -13,6 +13,7 @@ use super::machine::StateMachine;
 use super::rules::{decode_output, encode_command};
 use super::storage::Storage;
 use super::task::{RETRY_DELAY, Request, Shared, Task, copy_error, repair};
+use crate::boxed::boxed;
 use crate::brokers::setup::{checked, random};
 use crate::error::{Error, Result};
 use crate::state::kv::Kv;
@@ -76,7 +77,7 @@ impl<M: StateMachine> Replicated<M> {
         let (shared, run) = Task::start(Arc::clone(&storage), id, queue).await?;
         let seen = Position::of(&shared.borrow());
         let mut task = JoinSet::new();
-        task.spawn(run);
+        task.spawn(boxed(run));
         Ok(Replicated {
             storage,
             requests,

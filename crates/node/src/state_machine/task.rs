@@ -15,6 +15,7 @@ use super::fault::{Fault, MAX_COMMAND_SIZE};
 use super::machine::StateMachine;
 use super::rules::{Backlog, Batch, Core, Digests, Manifest, Outcome};
 use super::storage::{Change, Storage};
+use crate::boxed::unblock;
 use crate::error::{Error, Result};
 use crate::state::kv::Watch;
 
@@ -445,7 +446,7 @@ async fn offload<T: Send + 'static>(
     storage: &Storage,
     work: impl FnOnce() -> std::result::Result<T, Fault> + Send + 'static,
 ) -> Result<T> {
-    match mqtt::rt::spawn_blocking(work).await {
+    match unblock(work).await {
         Ok(result) => result.map_err(|fault| storage.error(fault)),
         Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
         Err(_) => Err(Error::Closed),

@@ -26,6 +26,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
+use crate::boxed::boxed;
 use crate::brokers::client_id::ClientId;
 use crate::brokers::forbidden_topics::ForbiddenTopics;
 use crate::clock;
@@ -296,11 +297,11 @@ impl MqttApi {
         let (sender, receiver) = mpsc::channel(FEED);
         let mut feeds = JoinSet::new();
         for (number, range) in mirror.iter().flat_map(Mirror::ranges).enumerate() {
-            feeds.spawn(feed(self.kv.clone(), number, range, sender.clone()));
+            feeds.spawn(boxed(feed(self.kv.clone(), number, range, sender.clone())));
         }
         if mirror.is_some() {
             let (kv, prefixes) = (self.kv.clone(), self.prefixes.clone());
-            feeds.spawn(remembered::remember(kv, prefixes, sender));
+            feeds.spawn(boxed(remembered::remember(kv, prefixes, sender)));
         }
         (feeds, receiver)
     }

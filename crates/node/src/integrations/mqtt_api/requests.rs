@@ -20,6 +20,7 @@ use tokio::task::{AbortHandle, JoinSet};
 use super::MqttApi;
 use super::own_session::lock;
 use super::speaker::Speaker;
+use crate::boxed::boxed;
 use crate::clock;
 use crate::handle::shared::Shared;
 use crate::json_api::{JsonChanges, api_error, call_in_public};
@@ -198,7 +199,7 @@ impl Requests {
                 ApiEffect::Call(asked) => self.call(asked),
                 ApiEffect::Revoke(lease) => {
                     let kv = self.kv.clone();
-                    rt::spawn(async move { kv.revoke(lease).await });
+                    rt::spawn(boxed(async move { drop(kv.revoke(lease).await) }));
                 }
                 ApiEffect::Refused(why) => self.shared.count_rejection(why.to_owned()),
             }
@@ -208,14 +209,14 @@ impl Requests {
     fn call(&mut self, asked: ApiCall) {
         let (speaker, kv) = (self.speaker.clone(), self.kv.clone());
         let has_room = self.calls.len() < MAX_CALLS;
-        self.calls.spawn(async move {
+        self.calls.spawn(boxed(async move {
             let answer = match has_room {
                 true => call_in_public(&kv, &asked.call).await.map_err(api_error),
                 false => Err(ApiError::too_many()),
             };
             let answer = ApiAnswer::of(answer).to(asked.id.as_deref());
             publish(&speaker, &asked.reply, answer.into_payload());
-        });
+        }));
     }
 
     fn watch(&mut self, watch: ApiWatch) {
@@ -239,9 +240,9 @@ impl Requests {
             return;
         }
         let (renewals, renewed) = mpsc::unbounded_channel();
-        let task = self
-            .watching
-            .spawn(async move { tell_of_changes(&kv, &speaker, watch, renewed).await });
+        let task = self.watching.spawn(boxed(async move {
+            tell_of_changes(&kv, &speaker, watch, renewed).await
+        }));
         let before = self.watches.insert(watcher, Watching { task, renewals });
         if let Some(before) = before {
             before.task.abort();

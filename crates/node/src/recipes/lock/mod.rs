@@ -25,6 +25,7 @@ use tokio::task::{JoinHandle, JoinSet};
 pub use self::fence::Fence;
 pub(crate) use self::queue::late_after;
 use self::queue::{Entry, LATE, Place, Waits};
+use crate::boxed::boxed;
 use crate::error::{Error, Result};
 use crate::recipes::session::Session;
 use crate::state::kv::Kv;
@@ -83,7 +84,7 @@ impl Held {
             term: place.term,
             entry: place.entry,
             removed,
-            looker: rt::spawn(looking),
+            looker: rt::spawn(boxed(looking)),
             service: None,
         }
     }
