@@ -27,6 +27,7 @@ impl PresenceChanges {
     ///
     /// # Errors
     /// `Timeout` if there was no change, and `Disconnected` once the iterator has ended.
+    #[inline]
     pub fn next_timeout(
         &mut self,
         timeout: Duration,
@@ -38,6 +39,7 @@ impl PresenceChanges {
 impl Iterator for PresenceChanges {
     type Item = PresenceChange;
 
+    #[inline]
     fn next(&mut self) -> Option<PresenceChange> {
         self.driver.runtime.block_on(self.changes.next())
     }
@@ -57,6 +59,7 @@ impl Watch {
     ///
     /// # Errors
     /// `Timeout` if there was no change, and `Disconnected` once the iterator has ended.
+    #[inline]
     pub fn next_timeout(
         &mut self,
         timeout: Duration,
@@ -72,6 +75,7 @@ impl Watch {
 impl Iterator for Watch {
     type Item = Result<KeyEvent>;
 
+    #[inline]
     fn next(&mut self) -> Option<Result<KeyEvent>> {
         self.driver
             .runtime

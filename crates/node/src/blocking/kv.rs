@@ -23,6 +23,7 @@ impl Kv {
     }
 
     /// Reads a key as text.
+    #[inline]
     pub fn get_str(&self, key: &str) -> Result<Option<String>> {
         self.1.block_on(self.0.get_str(key))
     }
@@ -49,11 +50,13 @@ impl Kv {
     }
 
     /// Runs a transaction atomically.
+    #[inline]
     pub fn transact(&self, transaction: Transaction) -> Result<Transacted> {
         self.1.block_on(self.0.transact(transaction))
     }
 
     /// Reads a whole range, sorted by key.
+    #[inline]
     pub fn list(&self, range: KeyRange) -> Result<Vec<KeyValue>> {
         Ok(self.1.block_on(self.0.list(range))?.pairs)
     }

@@ -70,11 +70,13 @@ impl RaftNode {
     }
 
     /// Judges the cluster and its consumers, like the async [`health`](crate::RaftNode::health).
+    #[inline]
     pub fn health(&self) -> Result<crate::admin::Health> {
         self.block_on(self.as_async().health())
     }
 
     /// Deletes a consumer's session from the broker, with all messages that it has not handled.
+    #[inline]
     pub fn remove_consumer(&self, name: &str) -> Result<()> {
         self.block_on(self.as_async().remove_consumer(name))
     }
@@ -137,11 +139,13 @@ impl Messaging {
     }
 
     /// Sets the message that the broker publishes if this process dies or is cut off.
+    #[inline]
     pub fn set_will(&self, will: LastWill) -> Result<()> {
         self.1.block_on(self.0.set_will(will))
     }
 
     /// Sends what is queued, disconnects, and ends all subscriptions.
+    #[inline]
     pub fn close(&self) {
         self.1.block_on(self.0.close());
     }
@@ -156,6 +160,7 @@ impl Subscription {
     ///
     /// # Errors
     /// `Timeout` if there was no message, and `Disconnected` once the client is closed.
+    #[inline]
     pub fn next_timeout(
         &mut self,
         timeout: Duration,
@@ -170,6 +175,7 @@ impl Subscription {
 impl Iterator for Subscription {
     type Item = Message;
 
+    #[inline]
     fn next(&mut self) -> Option<Message> {
         self.1.block_on(poll_fn(|cx| self.0.poll_message(cx)))
     }

@@ -21,6 +21,8 @@
 //!
 //! For anything that this module does not wrap, pass the async call to [`RaftNode::block_on`].
 
+// The wrappers are `inline`, so that only the programs that call them compile the futures behind them.
+
 // This comes first in the API reference: see `lib.rs`.
 mod node;
 

@@ -90,21 +90,25 @@ impl RaftNode {
     }
 
     /// Waits up to `timeout` for a leader, and returns its name.
+    #[inline]
     pub fn wait_for_leader(&self, timeout: Duration) -> Result<String> {
         self.block_on(self.as_async().wait_for_leader(timeout))
     }
 
     /// Leaves the lead to the other nodes for `time`.
+    #[inline]
     pub fn step_down(&self, time: Duration) -> Result<()> {
         self.block_on(self.as_async().step_down(time))
     }
 
     /// Continues without the nodes that this one is waiting for, which [can lose writes](crate::RaftNode::take_over).
+    #[inline]
     pub fn take_over(&self) -> Result<()> {
         self.block_on(self.as_async().take_over())
     }
 
     /// Changes this node's metric. The lowest metric is preferred as leader.
+    #[inline]
     pub fn set_metric(&self, metric: f64) -> Result<()> {
         self.block_on(self.as_async().set_metric(metric))
     }
@@ -141,6 +145,7 @@ impl RaftNode {
     }
 
     /// Reads a key as text.
+    #[inline]
     pub fn get_str(&self, key: &str) -> Result<Option<String>> {
         self.block_on(self.as_async().get_str(key))
     }
@@ -166,16 +171,19 @@ impl RaftNode {
     }
 
     /// Runs a transaction atomically.
+    #[inline]
     pub fn transact(&self, transaction: Transaction) -> Result<Transacted> {
         self.block_on(self.as_async().kv().transact(transaction))
     }
 
     /// Reads a whole range, sorted by key.
+    #[inline]
     pub fn list(&self, range: KeyRange) -> Result<Vec<KeyValue>> {
         Ok(self.block_on(self.as_async().kv().list(range))?.pairs)
     }
 
     /// Reads a whole range, and watches it for all later changes.
+    #[inline]
     pub fn list_and_watch(&self, range: KeyRange) -> Result<(Vec<KeyValue>, Watch)> {
         let (pairs, watch) = self.block_on(self.as_async().kv().list_and_watch(range))?;
         let driver = Arc::clone(&self.driver);
@@ -183,6 +191,7 @@ impl RaftNode {
     }
 
     /// Hands over the lead and stops the node, for all clones of this handle.
+    #[inline]
     pub fn shutdown(&self) -> Result<()> {
         self.block_on(self.as_async().shutdown())
     }

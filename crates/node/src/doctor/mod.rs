@@ -273,6 +273,8 @@ impl Doctor {
         examining.await
     }
 
+    // Few programs run the doctor, and with `inline` only those compile its futures.
+    #[inline]
     fn examining(self, stopped: oneshot::Receiver<Infallible>) -> Boxed<'static, Result<Report>> {
         Box::pin(self.examine_before(stopped))
     }
