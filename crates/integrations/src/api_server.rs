@@ -5,11 +5,12 @@
 //! nothing is answered by a leader that has been replaced (`replica/src/server/tasks.rs` says why, and why nothing is
 //! done twice). What may be older than [`LIFETIME`] is not looked at (`age.rs`).
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use litemap::LiteMap;
 use raft::Time;
 use replica::{Cursor, KeyRange, LeaderTask, LeaseId, Name, TaskEnd, Token, Work, WriteId, digest};
 
@@ -49,7 +50,7 @@ pub struct ApiServer {
     age: Age,
     lifetime: Duration,
     last_token: u64,
-    working: BTreeMap<Token, Asked>,
+    working: LiteMap<Token, Asked>,
     /// Writes that were refused for now, and until when their copies are as well.
     put_off: VecDeque<(Time, WriteId)>,
     effects: Vec<ApiEffect>,
@@ -198,7 +199,7 @@ impl ApiServer {
             age: Age::new(tag),
             lifetime: LIFETIME,
             last_token: 0,
-            working: BTreeMap::new(),
+            working: LiteMap::new(),
             put_off: VecDeque::new(),
             effects: Vec::new(),
         }

@@ -2,11 +2,11 @@
 //!
 //! The service that fails over may be the site's name server. It then cannot start until its node has found the broker.
 
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use litemap::LiteMap;
 use tokio::time::timeout;
 
 use crate::reason::{DisconnectReason, LOOKING_UP};
@@ -18,7 +18,7 @@ type Found = Result<Vec<SocketAddr>, DisconnectReason>;
 
 /// The last answer for each host and port. Clones share it.
 #[derive(Clone, Debug, Default)]
-pub struct AddressCache(Arc<Mutex<BTreeMap<String, Entry>>>);
+pub struct AddressCache(Arc<Mutex<LiteMap<String, Entry>>>);
 
 #[derive(Debug, Default)]
 struct Entry {
@@ -58,7 +58,7 @@ impl AddressCache {
         text
     }
 
-    fn entries(&self) -> MutexGuard<'_, BTreeMap<String, Entry>> {
+    fn entries(&self) -> MutexGuard<'_, LiteMap<String, Entry>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

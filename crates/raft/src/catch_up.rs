@@ -15,7 +15,9 @@
 //! again. Members ask, and so does a removed member until its stream tells it of the removal. Observers
 //! pull what they miss (`fetch.rs`).
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
+
+use litemap::LiteMap;
 
 use crate::entry::Snapshot;
 use crate::id::{Index, LogPosition, NodeKey, Round, StreamId, Time};
@@ -31,7 +33,7 @@ const MAX_RESTARTS: u32 = 8;
 /// All streams of one leadership.
 #[derive(Debug, Default)]
 pub(crate) struct Streams {
-    open: BTreeMap<NodeKey, Stream>,
+    open: LiteMap<NodeKey, Stream>,
     last_id: StreamId,
 }
 

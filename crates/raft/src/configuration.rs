@@ -340,7 +340,9 @@ fn majority_value<T: Ord + Copy>(
     for (place, key) in values.iter_mut().zip(members.keys()) {
         *place = value(*key);
     }
-    values.sort_unstable_by(|a, b| b.cmp(a));
+    // A closure for the order would compile the sort anew for each caller.
+    values.sort_unstable();
+    values.reverse();
     values.get(members.len() / 2).copied().flatten()
 }
 

@@ -11,8 +11,9 @@
 //! link. [`Settings::LONG_LEASE`] lengthens the election timeout alone. The limits decide when a node gives up waiting, never whether it is exclusive: a claim depends on the lease
 //! in the log alone (`lease.rs`), and a measurement can only lead to a proposal to change that.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
+
+use litemap::LiteMap;
 
 use crate::configuration::Settings;
 use crate::effect::Effect;
@@ -58,7 +59,7 @@ pub(crate) struct Pace {
     /// When the last timed write completed.
     synced_at: Option<Time>,
     /// Each member's answers, and when the last one came.
-    members: BTreeMap<NodeKey, (LastThree, Time)>,
+    members: LiteMap<NodeKey, (LastThree, Time)>,
     /// The last term in which this node asked for votes, and when it first did.
     campaign: Option<(Term, Time)>,
     /// When a silence last caused a probe.

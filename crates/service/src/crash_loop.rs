@@ -12,9 +12,9 @@
 //! machine still takes a service that no other can run.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 use std::time::Duration;
 
+use litemap::LiteMap;
 use raft::Time;
 use replica::LeaseId;
 
@@ -37,7 +37,7 @@ pub(super) struct CrashLoops {
     machine: String,
     pub(super) streaks: Streaks,
     /// The machine and token of each session that has got the claim, and has announced no end.
-    watched: BTreeMap<LeaseId, (String, u64)>,
+    watched: LiteMap<LeaseId, (String, u64)>,
     /// The token and machine of the latest of those sessions that has vanished.
     vanished: Option<(u64, String)>,
     /// This machine's count when the latest pause was set.

@@ -167,9 +167,9 @@ impl ServiceView {
     pub fn offline(&self) -> Vec<&str> {
         let records = self.queue.iter().map(|queued| &queued.record);
         let online = records.chain(self.candidates.values());
-        let online: BTreeSet<&String> = online.map(|record| &record.machine).collect();
+        let online: BTreeSet<&str> = online.map(|record| &*record.machine).collect();
         let mut offline: Vec<_> = self.machines.iter().collect();
-        offline.retain(|(machine, _)| !online.contains(machine));
+        offline.retain(|(machine, _)| !online.contains(machine.as_str()));
         offline.sort_by_key(|(_, known)| std::cmp::Reverse(known.revision));
         offline.into_iter().map(|(name, _)| &**name).collect()
     }

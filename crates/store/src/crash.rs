@@ -18,6 +18,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
+use litemap::LiteMap;
+
 use crate::disk::{Disk, DiskFile};
 use crate::frame::SECTOR;
 
@@ -60,10 +62,10 @@ pub struct Counts {
 #[derive(Debug, Default)]
 struct State {
     rng: raft::Rng,
-    names: BTreeMap<String, u64>,
+    names: LiteMap<String, u64>,
     /// What the names changed since the last directory sync durably stand for.
-    unsynced_names: BTreeMap<String, Option<u64>>,
-    files: BTreeMap<u64, Contents>,
+    unsynced_names: LiteMap<String, Option<u64>>,
+    files: LiteMap<u64, Contents>,
     next_file: u64,
     life: u64,
     locked: Weak<()>,
@@ -285,7 +287,7 @@ impl State {
         self.crash_names(keep, &mut crashed);
         self.drop_nameless_files();
         let mut files = std::mem::take(&mut self.files);
-        for contents in files.values_mut() {
+        for (_, contents) in &mut files {
             self.crash_contents(contents, keep, &mut crashed);
         }
         self.files = files;

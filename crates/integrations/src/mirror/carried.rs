@@ -4,9 +4,9 @@
 //! under a topic with a space, and before 2.10 with a dot. There the character has to be percent-encoded
 //! (`mqtt::Publisher::encode_in_topics`). A character that has come back once is left as it is.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use litemap::LiteMap;
 use raft::Time;
 
 use super::Sum;
@@ -26,9 +26,9 @@ const MAX_AWAITED: usize = 64;
 #[derive(Debug, Default)]
 pub(super) struct Carried {
     /// These came back, or are encoded.
-    settled: BTreeSet<char>,
+    settled: LiteMap<char, ()>,
     /// What was published with others in this session, by the topic as a broker would change it.
-    awaited: BTreeMap<String, Awaited>,
+    awaited: LiteMap<String, Awaited>,
     cuts: u32,
 }
 
@@ -41,7 +41,7 @@ struct Awaited {
 
 impl Carried {
     pub(super) fn on_published(&mut self, topic: &str, sum: Option<Sum>, now: Time) {
-        let open = |c: &char| !self.settled.contains(c) && topic.contains(*c);
+        let open = |c: &char| !self.settled.contains_key(c) && topic.contains(*c);
         let characters = CHARACTERS.map(|(c, _)| c).into_iter().filter(open);
         let characters: Vec<char> = characters.collect();
         if let (false, Some(sum)) = (characters.is_empty(), sum)
@@ -90,16 +90,20 @@ impl Carried {
         }
         self.cuts = 0;
         let characters = suspects
-            .into_values()
-            .flat_map(|awaited| awaited.characters);
-        let characters: BTreeSet<char> = characters.collect();
-        self.settle(characters.into_iter().collect())
+            .into_iter()
+            .flat_map(|(_, awaited)| awaited.characters);
+        let mut characters = Vec::from_iter(characters);
+        characters.sort_unstable();
+        characters.dedup();
+        self.settle(characters)
     }
 
     fn settle(&mut self, characters: Vec<char>) -> Vec<char> {
-        self.settled.extend(&characters);
-        for awaited in self.awaited.values_mut() {
-            awaited.characters.retain(|c| !self.settled.contains(c));
+        for character in &characters {
+            self.settled.insert(*character, ());
+        }
+        for (_, awaited) in &mut self.awaited {
+            awaited.characters.retain(|c| !self.settled.contains_key(c));
         }
         self.awaited
             .retain(|_, awaited| !awaited.characters.is_empty());

@@ -15,6 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use litemap::LiteMap;
 use rumqttc_v4::mqttbytes::v4::Packet;
 use rumqttc_v4::mqttbytes::{QoS, matches};
 use tokio::sync::Notify;
@@ -148,7 +149,7 @@ impl Connection {
 
 pub(super) struct Router {
     setup: HubSetup,
-    pub(super) connections: BTreeMap<Number, Connection>,
+    pub(super) connections: LiteMap<Number, Connection>,
     last: u64,
     /// The filters of the node and its clients, with how many of them have each.
     pub(super) wanted: BTreeMap<String, usize>,
@@ -165,7 +166,7 @@ impl Router {
         Router {
             wanted: wanted.collect(),
             setup,
-            connections: BTreeMap::new(),
+            connections: LiteMap::new(),
             last: 0,
             will: None,
             broker_wait: Duration::ZERO,
@@ -202,7 +203,7 @@ impl Router {
     /// Ends the connections that rest on a key that is gone, and proves the key in use to the other nodes.
     pub(super) fn on_new_keys(&mut self) {
         let pass = &self.setup.pass;
-        for connection in self.connections.values_mut() {
+        for (_, connection) in &mut self.connections {
             if !connection.login.holds(pass) {
                 connection.close();
             } else if connection.is_node() {
@@ -214,7 +215,7 @@ impl Router {
 
     pub(super) fn close(&mut self) {
         self.is_closed = true;
-        self.connections.values_mut().for_each(Connection::close);
+        self.connections.iter_mut().for_each(|(_, it)| it.close());
     }
 
     pub(super) fn next_event(&mut self) -> Option<HubEvent> {
@@ -495,7 +496,7 @@ impl Router {
     /// addresses, on the newest connection: an older one may have died unnoticed.
     fn pass_on(&mut self, topic: &str, payload: &Bytes, room: usize, to_nodes: bool) -> bool {
         let (mut packet, mut served) = (None, Vec::new());
-        for connection in self.connections.values_mut().rev() {
+        for (_, connection) in self.connections.iter_mut().rev() {
             if connection.is_closing {
                 continue;
             }
@@ -516,8 +517,8 @@ impl Router {
     }
 
     fn tell_nodes(&mut self, packet: &Packet) {
-        let nodes = self.connections.values_mut().filter(|it| it.is_node());
-        nodes.for_each(|node| node.send(packet));
+        let nodes = self.connections.iter_mut().filter(|(_, it)| it.is_node());
+        nodes.for_each(|(_, node)| node.send(packet));
     }
 
     fn tell(&mut self, event: HubEvent) {

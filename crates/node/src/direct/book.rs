@@ -3,10 +3,10 @@
 //! The file is only a hint: without it a node learns the addresses again through the broker. Its name is hidden, so that
 //! an earlier release does not take it for another program's.
 
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
+use litemap::LiteMap;
 use raft::NodeKey;
 use replica::{Announced, Name};
 use serde_json::{Value, json};
@@ -28,7 +28,7 @@ pub(super) struct Book {
     pub(super) owner: NodeKey,
     /// The port that it listened on.
     pub(super) port: Option<u16>,
-    pub(super) nodes: BTreeMap<Name, Entry>,
+    pub(super) nodes: LiteMap<Name, Entry>,
 }
 
 /// Where a node listens.
@@ -50,7 +50,7 @@ impl Book {
         let mut book = Book {
             owner,
             port: file["port"].as_u64().and_then(|port| port.try_into().ok()),
-            nodes: BTreeMap::new(),
+            nodes: LiteMap::new(),
         };
         let nodes = file["nodes"]
             .as_object()

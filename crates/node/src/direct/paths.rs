@@ -4,10 +4,10 @@
 //! a new session: the node then publishes its birth again, which no hub retains, and the will that another node may have
 //! seen no longer names the session in use.
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use litemap::LiteMap;
 use mqtt::direct::{Hub, HubEvent, HubSetup, Listener, Peer};
 use raft::NodeKey;
 use replica::{
@@ -146,8 +146,8 @@ impl Prepared {
             options,
             book,
             tasks,
-            calls: BTreeMap::new(),
-            peers: BTreeMap::new(),
+            calls: LiteMap::new(),
+            peers: LiteMap::new(),
             are_peers_new: true,
             reached_broker: false,
             epoch: 0,
@@ -180,9 +180,9 @@ pub(crate) struct DirectPaths {
     book: watch::Sender<Book>,
     writer: JoinHandle<()>,
     tasks: JoinSet<()>,
-    calls: BTreeMap<Name, (Entry, AbortHandle)>,
+    calls: LiteMap<Name, (Entry, AbortHandle)>,
     /// The nodes that are connected, by their process.
-    peers: BTreeMap<[u8; 16], Peer>,
+    peers: LiteMap<[u8; 16], Peer>,
     /// The peers or their addresses have changed since the pure node was last told.
     are_peers_new: bool,
     reached_broker: bool,
@@ -409,10 +409,13 @@ impl DirectPaths {
     /// Keeps one task for each entry of the book.
     fn call_nodes(&mut self) {
         let nodes = self.book.borrow().nodes.clone();
-        let outdated = self
-            .calls
-            .extract_if(.., |name, (entry, _)| nodes.get(name) != Some(entry));
-        outdated.for_each(|(_, (_, task))| task.abort());
+        self.calls.retain(|name, (entry, task)| {
+            let is_current = nodes.get(name) == Some(entry);
+            if !is_current {
+                task.abort();
+            }
+            is_current
+        });
         while self.tasks.try_join_next().is_some() {}
         for (name, entry) in nodes {
             let mut called = entry.clone();

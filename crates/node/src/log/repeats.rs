@@ -1,8 +1,8 @@
 //! A bound on lines of one kind: a node that flaps for a night must not fill the disk with its log.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
+use litemap::LiteMap;
 use raft::Time;
 
 /// The period in which lines of one kind are counted.
@@ -16,7 +16,7 @@ const MAX_KINDS: usize = 256;
 
 /// Counts lines by kind.
 #[derive(Debug, Default)]
-pub(super) struct Repeats(BTreeMap<String, Count>);
+pub(super) struct Repeats(LiteMap<String, Count>);
 
 #[derive(Debug)]
 struct Count {

@@ -1,10 +1,10 @@
 //! A node's sessions with its brokers: turns their events into inputs, publishes, and logs their failures.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use litemap::LiteMap;
 use mqtt::{DisconnectReason, PublishError, Qos};
 use raft::Time;
 use replica::{Input, Link, Publish, Replica, Session};
@@ -40,9 +40,9 @@ pub(crate) struct BrokerSessions {
     /// Whether the node has been connected since it started.
     was_connected: bool,
     /// The last logged connection state of each broker.
-    contacts: BTreeMap<Link, Contact>,
+    contacts: LiteMap<Link, Contact>,
     /// When it was last logged that another client has our client id, for each broker.
-    contested: BTreeMap<Link, Time>,
+    contested: LiteMap<Link, Time>,
     leader_topic: LeaderTopic,
     pub(super) flags: FlagTopics,
     /// The term that the node leads.
@@ -81,8 +81,8 @@ impl BrokerSessions {
             urls,
             reached: Reached::default(),
             was_connected: false,
-            contacts: BTreeMap::new(),
-            contested: BTreeMap::new(),
+            contacts: LiteMap::new(),
+            contested: LiteMap::new(),
             leader_topic: LeaderTopic::default(),
             flags: FlagTopics::new(topic_root),
             led_term: None,

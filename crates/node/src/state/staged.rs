@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
 
 use bytes::Bytes;
+use litemap::LiteMap;
 use replica::{
     Action, ActionResult, Condition, Done, KeyRange, KeyValue, LeaseId, MAX_ACTIONS, Operation,
     RESERVED, Reading, Target, Transacted, Transaction, Value, Write, Written,
@@ -22,7 +23,7 @@ pub(crate) struct Staged(AssertUnwindSafe<Mutex<Option<Changes>>>);
 
 #[derive(Debug, Default)]
 struct Changes {
-    keys: BTreeMap<Bytes, Change>,
+    keys: LiteMap<Bytes, Change>,
     /// The revisions of the stored keys that a compare-and-swap has relied on.
     compared: BTreeMap<Bytes, u64>,
 }

@@ -7,9 +7,9 @@
 //!
 //! All direct connections with other nodes together are one more link, [`Link::DIRECT`].
 
-use std::collections::BTreeMap;
 use std::fmt;
 
+use litemap::LiteMap;
 use raft::{SessionId, Sessions};
 
 use crate::channel::keys::Incarnation;
@@ -103,7 +103,7 @@ impl fmt::Display for Session {
 
 /// The sessions of a process that are up.
 #[derive(Debug, Default)]
-pub struct Live(BTreeMap<Link, u64>);
+pub struct Live(LiteMap<Link, u64>);
 
 impl Live {
     /// A session came up, in place of any other with that broker.

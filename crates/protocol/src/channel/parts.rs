@@ -13,6 +13,7 @@
 use std::collections::BTreeMap;
 
 use bytes::{Bytes, BytesMut};
+use litemap::LiteMap;
 use raft::NodeKey;
 
 use crate::channel::frame::{HEADER, Header, MAX_BODY, SEAL_TAG};
@@ -90,7 +91,7 @@ pub(crate) struct Assembly {
 }
 
 struct Begun {
-    parts: BTreeMap<u32, Bytes>,
+    parts: LiteMap<u32, Bytes>,
     count: u32,
     bytes: usize,
     /// When the last of them came, by the number of parts taken until then.
@@ -108,7 +109,7 @@ impl Assembly {
         let key = (header.node_key, header.incarnation, first);
         self.taken += 1;
         let begun = self.begun.entry(key).or_insert_with(|| Begun {
-            parts: BTreeMap::new(),
+            parts: LiteMap::new(),
             count,
             bytes: 0,
             touched: 0,

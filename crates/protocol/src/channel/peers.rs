@@ -26,6 +26,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
+use litemap::LiteMap;
 use raft::{NodeKey, Time};
 
 use crate::channel::frame::{Destination, FrameError, Header, Opener};
@@ -87,7 +88,7 @@ pub struct Peers {
     /// The node that was last admitted under a name.
     by_name: BTreeMap<Name, NodeKey>,
     /// How many admitted processes speak which frame version at most.
-    spoken: BTreeMap<u8, usize>,
+    spoken: LiteMap<u8, usize>,
     /// The size of all frames that are kept.
     kept_bytes: usize,
     /// When silent processes are looked for next.
@@ -516,7 +517,7 @@ fn forget(by_name: &mut BTreeMap<Name, NodeKey>, name: &Name, key: NodeKey) {
     }
 }
 
-fn count_out(spoken: &mut BTreeMap<u8, usize>, speaks: u8) {
+fn count_out(spoken: &mut LiteMap<u8, usize>, speaks: u8) {
     if let Some(count) = spoken.get_mut(&speaks) {
         *count -= 1;
         if *count == 0 {

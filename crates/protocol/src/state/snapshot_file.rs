@@ -13,10 +13,10 @@
 //! for again until it is there. The node keeps the copy that it was asked for and nothing about the
 //! client (`replica/src/disk/export.rs`).
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use litemap::LiteMap;
 use raft::{AgreedSettings, LeaseSource, Time};
 
 use crate::hash::sha256;
@@ -231,7 +231,7 @@ pub struct Download {
     /// What has arrived in one piece, from the beginning.
     data: BytesMut,
     /// What was asked for, and when; `Some` once it is here.
-    asked: BTreeMap<u64, (Time, Option<Bytes>)>,
+    asked: LiteMap<u64, (Time, Option<Bytes>)>,
     ask_again: Duration,
 }
 
@@ -241,7 +241,7 @@ impl Download {
         Download {
             export,
             data: BytesMut::new(),
-            asked: BTreeMap::new(),
+            asked: LiteMap::new(),
             ask_again: ASK_AGAIN,
         }
     }
@@ -300,12 +300,9 @@ impl Download {
         if let Some((_, arrived)) = self.asked.get_mut(&offset) {
             *arrived = Some(chunk);
         }
-        while let Some(next) = self.asked.first_entry() {
-            if next.get().1.is_none() {
-                break;
-            }
-            let chunk = next.remove().1.expect("it has just been seen");
-            self.data.extend_from_slice(&chunk);
+        while let Some((&offset, (_, Some(chunk)))) = self.asked.first() {
+            self.data.extend_from_slice(chunk);
+            self.asked.remove(&offset);
         }
     }
 

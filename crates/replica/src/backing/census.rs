@@ -1,8 +1,8 @@
 //! The processes that answer this node's polls, itself included.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
+use litemap::LiteMap;
 use protocol::name::Name;
 use protocol::wire::BackingReply;
 use raft::{NodeKey, Time};
@@ -15,7 +15,7 @@ const MAX_COUNTED: usize = 64;
 
 pub(crate) struct Census {
     pub(crate) replicas: u8,
-    processes: BTreeMap<u64, Answers>,
+    processes: LiteMap<u64, Answers>,
     /// Since when this node has been polling.
     since: Option<Time>,
     /// It has been polling for so long that all who hear it have answered.
@@ -35,7 +35,7 @@ impl Census {
     pub(crate) fn new(replicas: u8) -> Census {
         Census {
             replicas,
-            processes: BTreeMap::new(),
+            processes: LiteMap::new(),
             since: None,
             is_settled: false,
         }

@@ -19,6 +19,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use litemap::LiteMap;
 use protocol::channel::link::Link;
 use protocol::name::Name;
 use protocol::wire::{Formation, Hello, Holds};
@@ -49,7 +50,7 @@ pub(super) struct Signs {
     formed_at: Option<Time>,
     other_key_at: Option<Time>,
     /// The brokers that do not let this node say that it is there, and the topic.
-    forbidden: BTreeMap<Link, String>,
+    forbidden: LiteMap<Link, String>,
     only_joins: bool,
     /// A cluster that is stopped holds it up only for a while.
     refounds: bool,

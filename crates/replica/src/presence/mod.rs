@@ -34,6 +34,7 @@ use std::borrow::Borrow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use litemap::LiteMap;
 use protocol::channel::keys::Incarnation;
 use protocol::channel::link::Link;
 use protocol::name::Name;
@@ -442,7 +443,7 @@ impl Presence {
     fn on_end(&mut self, end: &Claim, now: Time) {
         let name = &end.node.name;
         let Some(known) = self.nodes.get_mut(name) else {
-            return self.note_end(end, &BTreeMap::new());
+            return self.note_end(end, &LiteMap::new());
         };
         known
             .successor
@@ -484,7 +485,7 @@ impl Presence {
     }
 
     /// A process has ended with this session, having had those.
-    fn note_end(&mut self, end: &Claim, sessions: &BTreeMap<Link, SeenSession>) {
+    fn note_end(&mut self, end: &Claim, sessions: &LiteMap<Link, SeenSession>) {
         let name = &end.node.name;
         if self.ended.len() >= MAX_NODES && !self.ended.contains_key(name) {
             return;
@@ -494,7 +495,7 @@ impl Presence {
         let before = self.ended.remove(name).filter(is_same);
         let mut ended = before.unwrap_or(EndedProcess {
             process,
-            epochs: BTreeMap::new(),
+            epochs: LiteMap::new(),
             was_stopped: false,
         });
         ended.was_stopped |= end.node.role == STOPPED;
@@ -809,7 +810,7 @@ impl Presence {
             // Without a leader the agreed list still has it, and would bring it back.
             let forgotten = self.nodes.get(name).map(|known| known.said.claim.clone())?;
             self.remove(name);
-            self.note_end(&forgotten, &BTreeMap::new());
+            self.note_end(&forgotten, &LiteMap::new());
             return None;
         }
         let doublings = asked.saturating_sub(CHECKS).min(8);

@@ -1,7 +1,6 @@
 //! Which sessions of a process were heard of, and over which of our own links.
 
-use std::collections::{BTreeMap, BTreeSet};
-
+use litemap::LiteMap;
 use protocol::channel::keys::Incarnation;
 use protocol::channel::link::{Link, Session};
 use raft::NodeKey;
@@ -12,7 +11,7 @@ use crate::presence::status::Claim;
 pub(super) struct EndedProcess {
     pub(super) process: (NodeKey, Incarnation),
     /// The last session on each of its links that was heard of.
-    pub(super) epochs: BTreeMap<Link, u64>,
+    pub(super) epochs: LiteMap<Link, u64>,
     /// It said farewell: it was stopped, and did not fail.
     pub(super) was_stopped: bool,
 }
@@ -31,21 +30,21 @@ impl EndedProcess {
 pub(super) struct Announcement {
     pub(super) claim: Claim,
     /// Its sessions that were heard of, by its own links.
-    pub(super) sessions: BTreeMap<Link, SeenSession>,
+    pub(super) sessions: LiteMap<Link, SeenSession>,
 }
 
 /// One session of a node, as we hear of it.
 pub(super) struct SeenSession {
     pub(super) epoch: u64,
     /// Our own links that would bring its end. None: it has ended, or we have lost them.
-    pub(super) over: BTreeSet<Link>,
+    pub(super) over: LiteMap<Link, ()>,
 }
 
 impl Announcement {
     pub(super) fn of(claim: Claim) -> Announcement {
         Announcement {
             claim,
-            sessions: BTreeMap::new(),
+            sessions: LiteMap::new(),
         }
     }
 
@@ -53,14 +52,14 @@ impl Announcement {
     pub(super) fn hear(&mut self, Session { link, epoch }: Session, over: Link) {
         let heard = self.sessions.entry(link).or_insert(SeenSession {
             epoch,
-            over: BTreeSet::new(),
+            over: LiteMap::new(),
         });
         if heard.epoch < epoch {
             heard.epoch = epoch;
             heard.over.clear();
         }
         if heard.epoch == epoch {
-            heard.over.insert(over);
+            heard.over.insert(over, ());
         }
     }
 
@@ -94,10 +93,10 @@ impl Announcement {
 
     /// We no longer hear over this link, or over any.
     pub(super) fn lose(&mut self, link: Option<Link>) {
-        for heard in self.sessions.values_mut() {
+        for (_, heard) in &mut self.sessions {
             heard
                 .over
-                .retain(|over| link.is_some_and(|link| link != *over));
+                .retain(|over, ()| link.is_some_and(|link| link != *over));
         }
     }
 }

@@ -21,9 +21,9 @@
 //! Older releases have no chained checksum. With them the question covers the last 64 entries, and a node that had
 //! uncommitted entries asks again once they are committed: they may be of another leader of the same term.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
+use litemap::LiteMap;
 use protocol::channel::keys::Incarnation;
 use protocol::name::Name;
 use protocol::wire::{Committed, Hello, Holds, Report, to_vec};
@@ -48,7 +48,7 @@ const ASK_INTERVAL: Duration = Duration::from_millis(500);
 
 #[derive(Default)]
 pub(super) struct History {
-    leaders: BTreeMap<NodeKey, Leader>,
+    leaders: LiteMap<NodeKey, Leader>,
     tail: Option<Tail>,
 }
 
@@ -294,8 +294,10 @@ impl SplitBrain {
             // Earlier leaders may lack the entries that we commit under this one.
             leaders.retain(|_, leader| !matches!(leader.check, Check::Passed));
         }
-        if leaders.len() >= MAX_LEADERS {
-            leaders.pop_first();
+        if leaders.len() >= MAX_LEADERS
+            && let Some((&first, _)) = leaders.first()
+        {
+            leaders.remove(&first);
         }
         let leader = Leader {
             incarnation,

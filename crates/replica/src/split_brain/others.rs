@@ -9,9 +9,9 @@
 //!   so it is asked at once and given up after [`ENDED`] without an answer;
 //! - it did not answer for [`SILENT`].
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
+use litemap::LiteMap;
 use protocol::channel::keys::Incarnation;
 use protocol::name::Name;
 use protocol::wire::Report;
@@ -58,7 +58,7 @@ const IGNORED_FOR: Duration = Duration::from_secs(60);
 /// The nodes that are of other clusters, or seem to be.
 #[derive(Default)]
 pub(super) struct Others {
-    nodes: BTreeMap<NodeKey, Other>,
+    nodes: LiteMap<NodeKey, Other>,
     open_at: Time,
     ask_at: Time,
     /// Until then a client may hold a claim of a cluster whose nodes are gone.
@@ -146,8 +146,8 @@ impl Others {
 
     fn contacts(&mut self) -> impl Iterator<Item = &mut Contact> {
         self.nodes
-            .values_mut()
-            .filter_map(|other| other.contact.as_mut())
+            .iter_mut()
+            .filter_map(|(_, other)| other.contact.as_mut())
     }
 
     fn entry(&mut self, name: &Name, key: NodeKey) -> &mut Other {
@@ -306,7 +306,7 @@ impl Others {
     pub(super) fn expire(&mut self, now: Time) -> bool {
         self.claims_end_at.take_if(|at| now >= *at);
         let take_gone = |other: &mut Other| other.contact.take_if(|contact| now >= contact.gone_at);
-        for gone in self.nodes.values_mut().filter_map(take_gone) {
+        for gone in self.nodes.iter_mut().filter_map(|(_, it)| take_gone(it)) {
             let claim = Duration::from_millis(gone.state.report.longest_claim_ms);
             let ends_at = (!claim.is_zero()).then(|| now + claim.min(LONGEST_CLAIM));
             self.claims_end_at = self.claims_end_at.max(ends_at);
@@ -376,7 +376,11 @@ impl Others {
     /// A member is heard under this name. So the status of a leader with that name and another node id is one that the
     /// broker has kept from an earlier disk of the machine. If that leader lived, its frames would raise a suspicion.
     pub(super) fn on_member_heard(&mut self, name: &Name) {
-        for other in self.nodes.values_mut().filter(|other| other.name == *name) {
+        for (_, other) in self
+            .nodes
+            .iter_mut()
+            .filter(|(_, other)| other.name == *name)
+        {
             other.suspicion.take_if(|(sign, _)| *sign == Sign::Status);
         }
         self.prune();
@@ -391,7 +395,7 @@ impl Others {
     }
 
     pub(super) fn expire_suspicions(&mut self, now: Time) {
-        for other in self.nodes.values_mut() {
+        for (_, other) in &mut self.nodes {
             other.suspicion = match other.suspicion {
                 Some((sign, Inquiry::Asked { until, .. })) if now >= until => {
                     let until = now + IGNORED_FOR;

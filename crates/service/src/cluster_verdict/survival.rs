@@ -91,13 +91,14 @@ pub(super) struct Site<'a> {
 impl<'a> Site<'a> {
     pub(super) fn of(facts: &'a ClusterFacts, voters: &Voters<'a>) -> Site<'a> {
         let reports = facts.nodes.iter().flat_map(|node| &node.report);
-        let machines: BTreeSet<Option<u64>> = reports.map(|report| report.machine).collect();
+        let mut machines = reports.map(|report| report.machine);
+        let first = machines.next().flatten();
         let online = voters.all.iter().filter(|it| !voters.absent.contains(it));
         Site {
             facts,
             voters: voters.all.len(),
             online: online.copied().collect(),
-            is_trial: machines.len() == 1 && !machines.contains(&None),
+            is_trial: first.is_some() && machines.all(|machine| machine == first),
         }
     }
 

@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use minicbor::bytes::ByteVec;
+use minicbor::Decoder;
+use minicbor::bytes::{ByteSlice, ByteVec};
+use minicbor::encode::MapIter;
 use minicbor::{Decode, Encode};
 
 /// How many bytes the files of one service may have together.
@@ -100,19 +102,17 @@ impl Manifest {
     /// A CBOR map from path to entry.
     pub fn encode(&self) -> Vec<u8> {
         let entries = self.entries.iter();
-        let map: BTreeMap<ByteVec, &Entry> = entries
-            .map(|(path, entry)| (path.clone().into(), entry))
-            .collect();
-        minicbor::to_vec(map).expect("a vector takes all")
+        let entries = entries.map(|(path, entry)| (<&ByteSlice>::from(path.as_slice()), entry));
+        minicbor::to_vec(MapIter::new(entries)).expect("a vector takes all")
     }
 
     /// `None` unless the manifest is within the limits, and every path leads through its own folders alone.
     pub fn decode(bytes: &[u8]) -> Option<Manifest> {
-        let map: BTreeMap<ByteVec, Entry> = minicbor::decode(bytes).ok()?;
-        let entries = map
-            .into_iter()
-            .map(|(path, entry)| (path.into(), entry))
-            .collect();
+        let mut entries = BTreeMap::new();
+        for pair in Decoder::new(bytes).map_iter::<ByteVec, Entry>().ok()? {
+            let (path, entry) = pair.ok()?;
+            entries.insert(path.into(), entry);
+        }
         let manifest = Manifest { entries };
         let is_sound = manifest
             .entries

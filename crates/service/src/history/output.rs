@@ -1,7 +1,5 @@
 //! The last lines that a program wrote to stderr before it failed.
 
-use std::collections::BTreeMap;
-
 use crate::health::short_line;
 
 /// How many lines an event keeps.
@@ -52,7 +50,9 @@ pub(crate) fn last_lines(output: &str) -> Vec<String> {
             bytes += line.len();
             bytes <= MAX_BYTES
         });
-    BTreeMap::from_iter(lines).into_values().rev().collect()
+    let mut lines = Vec::from_iter(lines);
+    lines.sort_unstable();
+    lines.into_iter().rev().map(|(_, line)| line).collect()
 }
 
 /// Removes the sequences that set colours and styles, and keeps all other control characters.

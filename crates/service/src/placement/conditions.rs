@@ -3,9 +3,9 @@
 //! Each part of mqraft reports a message under its own [`Source`]. Fitness, the published record and the decision to give
 //! way are all derived from those messages, so a new kind of fault needs only a row in [`Source::rule`].
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
+use litemap::LiteMap;
 use raft::Time;
 
 use super::Placement;
@@ -157,7 +157,7 @@ impl Source {
 }
 
 /// The message of each condition that holds now.
-pub(super) type Conditions = BTreeMap<Source, String>;
+pub(super) type Conditions = LiteMap<Source, String>;
 
 /// A holder's progress towards a move for one of its conditions.
 #[derive(Clone, Copy, Debug, Default)]

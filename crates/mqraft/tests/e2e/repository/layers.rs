@@ -60,13 +60,14 @@ const LAYERS: [(&str, &str, &[&str]); 18] = [
 
 /// All that the pure crates may import from elsewhere: data and arithmetic.
 const PURE: [(&str, &[&str]); 5] = [
-    ("raft", &["bytes", "crc32fast", "minicbor"]),
+    ("raft", &["bytes", "crc32fast", "litemap", "minicbor"]),
     (
         "protocol",
         &[
             "bytes",
             "crc32fast",
             "data-encoding",
+            "litemap",
             // Memory from the system, no file.
             "memmap2",
             "minicbor",
@@ -81,6 +82,7 @@ const PURE: [(&str, &[&str]); 5] = [
         &[
             "bytes",
             "crc32fast",
+            "litemap",
             "serde",
             "serde_json",
             "thiserror",
@@ -90,7 +92,14 @@ const PURE: [(&str, &[&str]); 5] = [
     ),
     (
         "service",
-        &["base64", "bytes", "minicbor", "serde", "serde_json"],
+        &[
+            "base64",
+            "bytes",
+            "litemap",
+            "minicbor",
+            "serde",
+            "serde_json",
+        ],
     ),
     (
         "integrations",
@@ -98,6 +107,7 @@ const PURE: [(&str, &[&str]); 5] = [
             "base64",
             "bytes",
             "crc32fast",
+            "litemap",
             "percent-encoding",
             "serde",
             "serde_json",

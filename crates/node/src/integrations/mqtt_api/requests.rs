@@ -1,7 +1,6 @@
 //! Requests of any MQTT client: [`ApiServer`] answers them; here it is given a session and the node, and
 //! watches go on.
 
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -11,6 +10,7 @@ use integrations::{
     ApiAnswer, ApiCall, ApiEffect, ApiError, ApiInput, ApiMessage, ApiServer, ApiWatch, Arrival,
     Copies, ReplyTo, WriteAccess, fit_answer, request_sender,
 };
+use litemap::LiteMap;
 use mqtt::{Properties, PublishError, rt};
 use raft::Time;
 use replica::{Link, Name, TaskEnd, Token};
@@ -67,7 +67,7 @@ pub(super) struct Requests {
     ended: mpsc::UnboundedReceiver<(Token, TaskEnd)>,
     calls: JoinSet<()>,
     watching: JoinSet<()>,
-    watches: BTreeMap<Watcher, Watching>,
+    watches: LiteMap<Watcher, Watching>,
 }
 
 /// The client of a watch, its reply topic and its id: the same request again replaces the first watch.
@@ -106,7 +106,7 @@ impl Requests {
             ended,
             calls: JoinSet::new(),
             watching: JoinSet::new(),
-            watches: BTreeMap::new(),
+            watches: LiteMap::new(),
         })
     }
 
