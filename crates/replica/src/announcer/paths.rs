@@ -13,9 +13,10 @@
 //! A pair with the broker as tiebreaker also publishes its flags again. The results are for operators only: no decision
 //! of the cluster rests on them, so a copy of a frame counts without being decrypted.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+use litemap::LiteMap;
 use protocol::channel::link::Link;
 use protocol::name::Name;
 use protocol::topic::Topic;
@@ -50,13 +51,13 @@ pub(super) struct Site {
     /// Why the last attempt to connect to each broker was refused.
     refusals: [Option<String>; Link::MAX],
     /// The other members at the time of the last test.
-    arrivals: BTreeMap<Name, Arrivals>,
+    arrivals: LiteMap<Name, Arrivals>,
     /// When this node's flag and its peer's last arrived.
     flags: [Option<Time>; 2],
     /// When the present test began, and when it last sent its messages.
     test: Option<(Time, Time)>,
     /// The nodes whose last status was online and signed with another cluster key, and whether it said `leader`.
-    other_key: BTreeMap<String, bool>,
+    other_key: LiteMap<String, bool>,
 }
 
 impl Site {
@@ -238,7 +239,7 @@ impl Announcer {
     }
 
     /// The online nodes with another cluster key, and whether each says that it leads.
-    pub(crate) fn nodes_with_other_key(&self) -> &BTreeMap<String, bool> {
+    pub(crate) fn nodes_with_other_key(&self) -> &LiteMap<String, bool> {
         &self.site.other_key
     }
 }

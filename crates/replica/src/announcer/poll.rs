@@ -2,9 +2,10 @@
 //!
 //! That gives a node's metrics, dashboard and Home Assistant device the same facts as `mqraft status`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+use litemap::LiteMap;
 use protocol::name::Name;
 use protocol::wire::{Body, ConsumerStatus, NodeFacts, Paths};
 use raft::Time;
@@ -27,7 +28,7 @@ pub(super) struct Poll {
     /// When the present poll began, and when it asks next.
     running: Option<(Time, Time)>,
     ended_at: Option<Time>,
-    answers: BTreeMap<Name, (Time, NodeFacts)>,
+    answers: LiteMap<Name, (Time, NodeFacts)>,
     /// This node's own paths at the end of the last poll.
     own_paths: Option<Paths>,
     /// The last node that has answered as the leader, and its consumers.

@@ -9,9 +9,9 @@
 mod failover;
 mod stalls;
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
+use litemap::LiteMap;
 use raft::{AgreedSettings, LeaseSource, Measured, NodeKey, Raft, Settings, Time};
 
 use crate::context::{Context, Phase};
@@ -43,9 +43,9 @@ pub(crate) struct LeasePolicy {
     check_at: Time,
     lease_short_since: Option<Time>,
     lease_long_since: Option<Time>,
-    short_since: BTreeMap<Limit, Time>,
+    short_since: LiteMap<Limit, Time>,
     /// The value that was last recommended for each limit.
-    recommended: BTreeMap<Limit, Duration>,
+    recommended: LiteMap<Limit, Duration>,
     failover: Option<Failover>,
     /// See [`crate::Config::fixes_lease`].
     fixes_lease: bool,

@@ -1,9 +1,9 @@
 //! All that a pair may know of its node.
 
-use std::collections::BTreeMap;
 use std::ops::Deref;
 use std::time::Duration;
 
+use litemap::LiteMap;
 use protocol::channel::keys::KeyRing;
 use protocol::channel::peers::Peers;
 use protocol::name::Name;
@@ -23,7 +23,7 @@ pub(crate) struct Situation<'a> {
     pub(crate) requests: &'a Requests,
     pub(crate) ring: &'a KeyRing,
     /// The nodes that are online with another cluster key, and whether each says that it leads.
-    pub(crate) other_key: &'a BTreeMap<String, bool>,
+    pub(crate) other_key: &'a LiteMap<String, bool>,
     pub(crate) reaches_broker: bool,
     pub(crate) machine: Option<u64>,
     /// The first broker runs on this machine.

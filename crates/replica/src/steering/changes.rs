@@ -2,8 +2,9 @@
 //!
 //! A request names nodes. This file resolves the names to ids, and turns Raft's result into an answer.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
+use litemap::LiteMap;
 use protocol::wire::{Answer, Change, LeaseChoice, MemberOperation};
 use raft::{
     ChangeError, ChangeId, ChangeRefusal, ClientId, MemberChange, NodeKey, Refusal, RequestNumber,
@@ -23,7 +24,7 @@ const MAX_ANSWERED: usize = 64;
 pub(super) struct Membership {
     last_change: ChangeId,
     /// The request for each change, and the members that lose their vote by it.
-    changes: BTreeMap<ChangeId, (Requester, BTreeSet<NodeKey>)>,
+    changes: LiteMap<ChangeId, (Requester, BTreeSet<NodeKey>)>,
     /// Changes that were made, by client and request: a retry is not a second change.
     answered: std::collections::VecDeque<(ClientId, RequestNumber)>,
     /// The node has been a member while this process ran, or was when it began.

@@ -4,9 +4,10 @@
 //! left, only one then votes. Machines of `mqraft` that stop within seconds of each other keep their votes, since the
 //! last one is about to stop too. Nodes of `elect` without `replicas` always give their votes up.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
+use litemap::LiteMap;
 use protocol::wire::MemberOperation;
 use raft::{MemberChange, NodeKey, Raft, Time};
 
@@ -37,7 +38,7 @@ pub(super) struct Departures {
     /// Set while this node passes its vote on.
     pub(super) own: Option<Departure>,
     /// When other voters have recently asked to lose their own votes.
-    stopping: BTreeMap<NodeKey, Time>,
+    stopping: LiteMap<NodeKey, Time>,
     /// When another voter was last seen to go.
     voter_stopped_at: Option<Time>,
     /// The whole machine is shutting down, as all do under a UPS.

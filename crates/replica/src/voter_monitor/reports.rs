@@ -4,9 +4,9 @@
 //! A voter that restarts is reported twice, when it goes and when it is back. One that this node has not seen since its
 //! own start is reported after a grace period.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
+use litemap::LiteMap;
 use raft::{NodeKey, Time};
 
 use crate::client::missing;
@@ -33,7 +33,7 @@ pub(super) struct Reports {
     /// A voter has arrived, departed or been added since the last check.
     is_stale: bool,
     check_at: Time,
-    seen: BTreeMap<NodeKey, Seen>,
+    seen: LiteMap<NodeKey, Seen>,
     /// Names of the voters and of the learners as last reported.
     members: Option<(Vec<String>, Vec<String>)>,
     waiting: Option<Waiting>,
@@ -43,7 +43,7 @@ pub(super) struct Reports {
 impl Reports {
     pub(super) fn on_reconnected(&mut self, since: Time) {
         self.slow_start_at = None;
-        for seen in self.seen.values_mut() {
+        for (_, seen) in &mut self.seen {
             if *seen == Seen::Now(VoterState::Online) {
                 *seen = Seen::NotYet { since };
             }
@@ -117,7 +117,7 @@ impl VoterMonitor {
         }
         let configuration = raft.configuration();
         let now = cx.now;
-        let mut seen = BTreeMap::new();
+        let mut seen = LiteMap::new();
         let mut changed = Vec::new();
         for key in configuration.all_voters() {
             let name = configuration.name(key).unwrap_or_default();

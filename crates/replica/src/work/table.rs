@@ -1,8 +1,8 @@
 //! A program's work by name: one row for each consumer, and one for all other work.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
+use litemap::LiteMap;
 use raft::Time;
 
 use super::WorkEnd;
@@ -49,7 +49,7 @@ pub struct ConsumerProgress {
 pub struct WorkSummary {
     pub(crate) offers: Offers,
     /// Each consumer, and whether it has failed.
-    pub(crate) consumers: BTreeMap<String, (ConsumerProgress, bool)>,
+    pub(crate) consumers: LiteMap<String, (ConsumerProgress, bool)>,
     pub(crate) stall_timeout: Option<Duration>,
 }
 
@@ -120,7 +120,7 @@ impl Row {
 }
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct WorkTable(BTreeMap<String, Row>);
+pub(super) struct WorkTable(LiteMap<String, Row>);
 
 impl WorkTable {
     pub(super) fn get(&self, consumer: Option<&str>) -> Option<&Row> {
