@@ -11,8 +11,9 @@
 //! An idle copy that starts beside its original therefore stops. If both have taken part, as after a whole site was
 //! copied, neither history is chosen blindly.
 //!
-//! From the handshake that reveals the duplicate until one of the two stops, a process sends no vote and no
-//! acknowledgement. Before that handshake, both may speak under one id, and the other nodes count them as one.
+//! From the handshake that reveals the duplicate, a process sends no vote and no acknowledgement until it has won, or
+//! the duplicate has not answered for [`DUPLICATE_SILENT`]. Before that handshake, both may speak under one id, and the
+//! other nodes count them as one.
 
 use std::time::Duration;
 
@@ -31,7 +32,7 @@ const ESTABLISHED_AFTER: Duration = Duration::from_secs(10);
 /// How often a process repeats its message until the duplicate answers.
 const DUPLICATE_INTERVAL: Duration = Duration::from_millis(200);
 
-/// How long it waits for that answer before it assumes that the duplicate has died.
+/// How long a process waits for that answer before it assumes that the duplicate has died.
 const DUPLICATE_SILENT: Duration = Duration::from_secs(5);
 
 /// How long another node with this name is reported after it was last heard. The two replace each other's status at

@@ -32,7 +32,7 @@ pub(super) struct LeaderHint {
 /// What the other parts know of this node's leadership.
 pub(crate) struct Leadership<'a> {
     pub(crate) token: Option<LeadershipToken>,
-    /// No fencing token so far is much higher.
+    /// The highest revision that this node knows of. Tokens that were issued since exceed it by less than the margin.
     pub(crate) revision: u64,
     pub(crate) has_keys: bool,
     pub(crate) key_proposed_at: Option<Time>,
@@ -79,14 +79,13 @@ impl Announcer {
         self.hint.led_since = (term, cx.unix_seconds(cx.now));
     }
 
-    /// Names the leader to MQTT clients: a hint, which decides no election.
-    /// A changed metric goes with the status, and so no more often.
+    /// Forgets the published hint, so that it is published again when this node next leads.
     pub(crate) fn on_lead_lost(&mut self) {
         self.hint.published = None;
         self.hint.doubtful_until = None;
     }
 
-    /// Whether a leader that was cut off has been confirmed since. Any other leader is.
+    /// Returns `false` if this leader was cut off and no quorum has confirmed it since.
     pub(crate) fn is_lead_confirmed(&mut self, lease: Option<Lease>) -> bool {
         let confirms = |until: &mut Time| lease.is_some_and(|lease| lease.until > *until);
         self.hint.doubtful_until.take_if(confirms);

@@ -108,7 +108,8 @@ impl Announcer {
             .collect()
     }
 
-    /// `role` is that of a status which is online and signed with another cluster key; `None` for any other status.
+    /// Records whether a node uses another cluster key. `role` comes from an online status that is signed with such a
+    /// key, and is `None` for any other status.
     pub(crate) fn note_other_key(&mut self, cx: &Context, node: &Name, role: Option<String>) {
         let node = node.as_str();
         // Retained statuses come before the log is read. A leader matters under any name.
@@ -199,12 +200,13 @@ impl Announcer {
         }
     }
 
-    /// The brokers without a session. A node without any connection reports none, unless it is in a pair.
+    /// Returns a trouble for each broker without a session. A node without any session has nobody to report to, and
+    /// returns none unless it has direct paths or is in a pair.
     pub(crate) fn lost_brokers(&self, cx: &Context, is_in_pair: bool) -> Vec<Trouble> {
         let is_up = |place| cx.live.iter().any(|up| Some(up.link) == Link::new(place));
         let brokers = self.brokers.iter().enumerate();
         let mut lost: Vec<_> = brokers.filter(|(place, _)| !is_up(*place)).collect();
-        // Nodes may list them in different orders, and a status shows equal words once.
+        // Nodes may list the brokers in different orders, and a status merges only identical texts.
         lost.sort_by_key(|(_, url)| *url);
         lost.retain(|_| !cx.live.is_empty() || cx.direct.peers.is_some() || is_in_pair);
         let all = self.brokers.len();

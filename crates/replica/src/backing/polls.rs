@@ -19,7 +19,7 @@ use crate::interface::Event;
 /// The longest time between two polls. A leader polls as often as it sends heartbeats.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A process counts as silent after this time, or after so many commit times on a slow link.
+/// A process counts as silent after this time, or after [`ANSWER_COMMITS`] commit times on a slow link.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 const ANSWER_COMMITS: u32 = 6;
 
@@ -34,7 +34,7 @@ pub(crate) struct Backing {
     poll_at: Option<Time>,
     /// When this node last followed a leader, or heard a majority.
     majority_at: Time,
-    /// It has been in a minority for so long that another cluster may have come and gone.
+    /// This node has been in a minority for long enough that another cluster may have come and gone.
     was_apart: bool,
 }
 
@@ -164,7 +164,7 @@ impl Backing {
         has_returned.then(|| Store::default().term_at(Term(0), cx.wall_clock()))
     }
 
-    /// Has presence check the members that do not answer, since their wills may never arrive.
+    /// Marks the members that do not answer for a presence check, since their wills may never arrive.
     fn check_silent_members(&self, cx: &mut Context) {
         let Some(census) = &self.census else {
             return;

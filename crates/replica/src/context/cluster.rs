@@ -26,7 +26,7 @@ impl Context {
         self.raft.as_ref().map(Raft::role)
     }
 
-    /// Whether its role is [`Role::Leader`].
+    /// Whether this node's role is [`Role::Leader`].
     pub(crate) fn leads(&self) -> bool {
         self.raft.as_ref().is_some_and(Raft::leads)
     }
@@ -48,7 +48,8 @@ impl Context {
         leader.is_some_and(|key| self.has_name(key))
     }
 
-    /// Whether the node knows the cluster that it belongs to, from its disk or since.
+    /// Whether the node belongs to a cluster, either according to its disk or because it has formed or joined one
+    /// since.
     pub(crate) fn is_formed(&self) -> bool {
         self.lobby.formation().is_some()
     }
@@ -225,7 +226,8 @@ impl Context {
         }
     }
 
-    /// Tells Raft which online voters an observer can fetch the log from, if they may have changed.
+    /// Returns the input that lists the online voters from which an observer can fetch the log, if they may have
+    /// changed.
     pub(crate) fn sources_input(&mut self) -> Option<raft::Input> {
         if !self.outdated.sources || self.raft.is_none() {
             return None;

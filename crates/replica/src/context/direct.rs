@@ -1,10 +1,10 @@
-//! A node's side of direct paths: it tells them from brokers, announces its addresses, and hears those of others.
+//! Distinguishes direct paths from brokers, and announces the addresses at which this node accepts them.
 //!
 //! The runtime makes the connections, and presents them all as [`Link::DIRECT`]. They carry the same frames as a broker,
 //! so exclusion does not rest on them. A tiebreaker does rest on the broker, and must never take one for the other.
 //!
-//! Addresses travel in handshakes, which a node of an earlier release reads without them. Each handshake has them, so
-//! an announcement to all nodes also brings back the addresses of those that had not admitted this process yet.
+//! Addresses travel in handshakes, and earlier releases ignore them. Every handshake carries them, so an announcement
+//! to all nodes also fetches the addresses of those that had not admitted this process yet.
 
 use protocol::channel::endpoint::Announced;
 use protocol::channel::link::Link;
@@ -12,7 +12,7 @@ use protocol::wire::Neighbour;
 
 use crate::context::Context;
 
-/// How many other nodes a handshake names, and how many addresses of each: it has to fit the smallest packet.
+/// The most nodes that a handshake names, and the most addresses for each. A handshake must fit the smallest packet.
 const MAX_NEIGHBOURS: usize = 8;
 const NEIGHBOUR_ADDRESSES: usize = 4;
 

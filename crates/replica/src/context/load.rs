@@ -33,8 +33,8 @@ impl Context {
         }
     }
 
-    /// Has a voter make its handshakes with the other voters before an election needs them. In a small site, all nodes
-    /// have greeted each other at their start.
+    /// Makes a voter complete its handshakes with the other voters before an election needs them. In a small site, all
+    /// nodes have already done so at their start.
     pub(crate) fn greet_voters(&mut self) {
         if self.presence.broadcast_time().is_zero() || !self.is_voter(self.endpoint.key) {
             return;
@@ -46,7 +46,7 @@ impl Context {
         }
     }
 
-    /// Whether this node is no member of a large site that is starting or changing its leader.
+    /// Whether a large site is starting or changing its leader, and this node is not a member.
     fn is_bystander(&self) -> bool {
         let rush = &self.presence.rush;
         (rush.causes_load(self.now) || self.now < rush.greeted_at)
@@ -59,7 +59,7 @@ impl Context {
             let is_probing = self.phase != Phase::Running;
             self.endpoint.defers_hellos = self.lobby.ignores_hello(from, is_probing, self.now);
         }
-        // Only for a while, since this node may have missed the entry that made it a member.
+        // Candidates are ignored only temporarily, since this node may have missed the entry that made it a member.
         self.endpoint.ignores_candidates = self.is_bystander();
         // The other members may need a handshake for an election.
         let is_busy_leader = self.leads() && self.presence.rush.causes_load(self.now);

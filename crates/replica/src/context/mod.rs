@@ -67,7 +67,7 @@ pub(crate) struct Context {
     pub(crate) store: Store,
     /// The requests of callers in this process.
     pub(crate) requests: Requests,
-    /// The end of the last lease that was granted to one of those callers.
+    /// The latest end of any lease that was granted to one of those callers.
     pub(crate) leased_until: Time,
 
     pub(crate) outdated: Outdated,
@@ -75,12 +75,12 @@ pub(crate) struct Context {
     pub(crate) effects: Vec<Effect>,
 }
 
-/// How far a node has come in its life.
+/// The stage of a node's life cycle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Phase {
-    /// It has no session yet.
+    /// The node has no session yet.
     Waiting,
-    /// It checks that no other process has its name.
+    /// The node is checking that no other process has its name.
     Probing {
         since: Time,
         until: Time,
@@ -156,14 +156,15 @@ impl Context {
         endpoint.tiebreaker = config.effective_tiebreaker().map(|kind| kind as u8);
         endpoint.has_several = config.has_local_clients;
 
-        // A pre-vote after a will delays writes by a round trip, which only a plain node with the default lease notices.
+        // Riding out an outage needs a pre-vote after a will, which delays writes by a round trip. That is noticeable
+        // only on a node with the default timing.
         let is_patient = options.election_timeout > raft::Options::default().election_timeout;
         Ok(Context {
             mode,
             storage: config.storage,
             witness,
             options: raft::Options {
-                // Programs for 1.2.1 may each set another timeout.
+                // Programs written for release 1.2.1 may set a different election timeout on each node.
                 covers_lease: mode.is_elect() || options.covers_lease,
                 rides_out_outages: mode.is_elect() || failover.is_some() || is_patient,
                 // Any other node would have to listen for the longest lease before it leads.

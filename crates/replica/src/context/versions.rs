@@ -23,7 +23,7 @@ impl Context {
         others.into_iter().find_map(|key| self.older_build_of(key))
     }
 
-    /// The same for one member.
+    /// Explains why this member prevents the use of newer frames. Returns `None` if it does not.
     pub(crate) fn older_build_of(&self, key: NodeKey) -> Option<String> {
         let speaks = self.endpoint.peers.speaks(key);
         if speaks >= Some(USUAL) || !self.is_responsive(key) {
@@ -64,7 +64,7 @@ impl Context {
         follower.is_some_and(|follower| follower.is_heard) || self.presence.has_spoken(key, name)
     }
 
-    /// Broadcasts go in a version that all their receivers read: all members, and all admitted processes.
+    /// Chooses a frame version for broadcasts that all members and all admitted processes can read.
     pub(crate) fn update_broadcast_version(&mut self) {
         if !std::mem::take(&mut self.outdated.versions) {
             return;

@@ -18,7 +18,8 @@ const PIECES: usize = 16;
 const OBSERVERS: usize = 16;
 
 impl Disk {
-    /// Saves the state once the log has outgrown it. Returns the input for Raft when the snapshot is complete.
+    /// Saves the state once the log has outgrown it. Returns the input for Raft when the snapshot is complete, or when
+    /// a witness must fetch one.
     pub(crate) fn compact(&mut self, cx: &mut Context) -> Option<raft::Input> {
         cx.raft.as_ref()?;
         if !cx.store.is_encoding() {
@@ -79,7 +80,8 @@ impl Disk {
     }
 }
 
-/// Returns this node's position among the voters, and their number.
+/// Returns this node's position among the voters, and their number. A node without a vote gets one of [`OBSERVERS`]
+/// positions.
 fn stagger(cx: &Context) -> (usize, usize) {
     let me = cx.endpoint.key;
     let configuration = cx.raft.as_ref().map(Raft::configuration);

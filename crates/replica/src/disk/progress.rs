@@ -11,11 +11,11 @@ use crate::context::{Context, Phase};
 use crate::disk::Disk;
 use crate::interface::Event;
 
-/// A disk that finishes no write for so long hangs. Slow memory cards take a second or two for a sync.
+/// A disk counts as hung if it finishes no write for this long. Slow memory cards take a second or two for a sync.
 const HUNG_AFTER: Duration = Duration::from_secs(10);
 
-/// This last part of that time starts when the node notices the delay. After a pause of the process, the answer may
-/// already be waiting.
+/// The last part of [`HUNG_AFTER`], which starts only when the node notices the delay. After a pause of the process,
+/// the disk's answer may already be waiting.
 const LAST_WAIT: Duration = Duration::from_secs(2);
 
 /// The pause between two attempts to hand over. Each attempt interrupts the lease.
@@ -24,7 +24,7 @@ const TRANSFER_AGAIN: Duration = Duration::from_secs(10);
 /// The progress of this node's writes.
 #[derive(Default)]
 pub(super) struct Progress {
-    /// The newest write that was requested for.
+    /// The newest write that was requested.
     requested: PersistSeq,
     /// Since when the disk has had work and finished none.
     waiting_since: Option<Time>,
@@ -53,7 +53,7 @@ impl Progress {
 }
 
 impl Disk {
-    /// Notices a disk that hangs or works again, and gives the lead to a voter whose disk works.
+    /// Records that a write was passed to the runtime.
     pub(crate) fn on_write_requested(&mut self, seq: PersistSeq, now: Time) {
         self.progress.requested = seq;
         self.progress.waiting_since.get_or_insert(now);

@@ -11,7 +11,7 @@ pub struct Bequest {
     pub(crate) has_predecessor: bool,
     pub(crate) known: Told,
     pub(crate) has_lost_majority: bool,
-    /// On a clock that starts with the bequest.
+    /// The promise to back a leader, with times relative to the creation of the bequest.
     pub(crate) promise: Option<Promise>,
     pub(crate) keys_on_disk: Option<KeysOnDisk>,
 }

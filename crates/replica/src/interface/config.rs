@@ -50,11 +50,14 @@ pub struct Config {
     pub has_leader_work: bool,
     /// The node's own timing and bounds.
     pub raft: raft::Options,
-    /// The failover time that `raft` follows from. The leader chooses the lease by those of all voters.
+    /// The failover time from which `raft` is derived. The leader chooses the lease by the failover times of all
+    /// voters.
     pub failover: Option<Failover>,
-    /// What lets one of two voters go on without the other. [`Tiebreaker::Broker`] needs one broker, and no more.
+    /// The tiebreaker that lets one of two voters continue without the other. [`Tiebreaker::Broker`] needs exactly one
+    /// broker.
     pub tiebreaker: Option<Tiebreaker>,
-    /// With a tiebreaker and one broker: after so long a silence of its peer on that broker, this node takes over.
+    /// How long the peer must be silent on the broker before this node takes over. This needs a tiebreaker and exactly
+    /// one broker.
     pub take_over_after: Option<Duration>,
     /// The last file of [`Effect::SavePairNotes`](crate::Effect::SavePairNotes), if the data directory has one.
     pub pair_notes: Option<bytes::Bytes>,
@@ -78,16 +81,16 @@ pub struct Config {
     pub follows_clear_changes: bool,
     /// How a leader keeps the number of voters; `None`: only operators change it.
     pub autopilot: Option<Autopilot>,
-    /// How long a leader that hands over waits for [`Input::Relinquished`](crate::Input::Relinquished). Without it its
-    /// successor waits for the lease to run out. Default 10 s.
+    /// How long a leader that hands over waits for [`Input::Relinquished`](crate::Input::Relinquished). If that does
+    /// not arrive, the successor waits for the lease to expire. The default is 10 s.
     pub relinquish_timeout: Duration,
     /// The newest frame version to speak, for an upgrade or a downgrade node by node. Default:
     /// the newest that this build knows.
     pub frame_version: u8,
-    /// The node holds the log for others, applies nothing and never leads but to hand over.
+    /// Whether the node is a witness, which stores the log for others, applies nothing, and leads only to hand over.
     pub witness: bool,
-    /// The brokers that it uses at once, in the order of their [`Link`](crate::Link)s, as people write them; its
-    /// status names those that are out of reach.
+    /// The brokers that the node uses at the same time, in human-readable form and in the order of their
+    /// [`Link`](crate::Link)s. The node's status names those that are unreachable.
     pub brokers: Vec<String>,
     /// False for a node that has direct paths alone. [`Link::DIRECT`](crate::Link::DIRECT) then stands for the broker
     /// whose answer a fence waits for.
@@ -97,8 +100,8 @@ pub struct Config {
 }
 
 impl Config {
-    /// A node that forms its cluster with `voters`, an observer if it is not among them; it runs
-    /// in insecure mode until a key is given.
+    /// Returns the settings of a node that forms its cluster with `voters`, or observes it if it is not among them. The
+    /// node runs in insecure mode until a key is given.
     pub fn new(name: Name, key: NodeKey, cluster: Name, voters: Vec<Name>) -> Config {
         Config {
             name,
@@ -166,7 +169,7 @@ impl Config {
 /// How long a data directory lasts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Storage {
-    /// It outlasts the process and the machine's power.
+    /// The directory survives the end of the process and a loss of power.
     Disk,
     /// This node's directory was found to be in memory.
     Memory,
@@ -232,7 +235,7 @@ impl Autopilot {
         Autopilot { target, dwell }
     }
 
-    /// So many voters must answer before anything is done: a majority of the target.
+    /// The number of voters that must answer before anything is changed, which is a majority of the target.
     pub(crate) fn floor(self) -> usize {
         self.target / 2 + 1
     }
@@ -241,13 +244,13 @@ impl Autopilot {
 /// Why a node cannot be started.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The prefix cannot stand in a topic.
+    /// The prefix is not valid in a topic.
     #[error(transparent)]
     Prefix(#[from] PrefixError),
     /// The formation record on disk cannot be read.
     #[error("the formation record in the data directory cannot be read: {0}")]
     Formation(String),
-    /// The disk holds a log of no formed cluster: the program that made it did not finish.
+    /// The disk has a log but no formed cluster, because the program that created it did not finish.
     #[error("the data directory holds a log but no record of its cluster")]
     Unfinished,
     /// The node agreed to form its cluster as a witness and is a data node now, or the reverse.
@@ -255,7 +258,7 @@ pub enum StartError {
         "this node has promised to form a cluster as a witness and was started as a data node, or the reverse: start it as before (`mqraft witness` or `mqraft node`)"
     )]
     Witness,
-    /// The disk holds what the frame version that the node is to speak does not have.
+    /// The disk has data that needs a newer frame version than the configured one.
     #[error(
         "the data directory holds data that is newer than frame version {0}: an older build cannot use it any more. Start this build without --frame-version"
     )]

@@ -15,18 +15,18 @@ use crate::trouble::Trouble;
 pub enum Event {
     /// Role, term, leader or lease changed; read them from the node.
     StatusChanged,
-    /// A node came, changed or went.
+    /// A node has arrived, changed or departed.
     Presence(PresenceEvent),
     /// The agreed list of nodes has changed: read [`Replica::agreed`](crate::Replica::agreed).
     Agreed,
-    /// A message was not taken.
+    /// A message was ignored.
     Refused {
         /// The topic it came on.
         topic: String,
         /// The reason for ignoring the message.
         reason: Refused,
     },
-    /// A member said what no correct member says.
+    /// A member has sent a message that violates the protocol.
     Rejected {
         /// The member.
         from: String,
@@ -37,23 +37,24 @@ pub enum Event {
     Trouble(Trouble),
     /// A trouble that was reported has ended.
     TroubleEnded(Trouble),
-    /// The node is now of a formed cluster.
+    /// The node now belongs to a formed cluster.
     Joined {
-        /// The names of the cluster's voters; none where this node has yet to hear of them.
+        /// The names of the cluster's voters. The list is empty if this node does not know them yet.
         voters: Vec<String>,
         /// This node's part in the cluster.
         part: Part,
-        /// The node was in it before, and has been restarted.
+        /// The node belonged to the cluster before, and has been restarted.
         is_restart: bool,
     },
     /// The first start needs all voters, and waits for these.
     Waiting {
-        /// The voters' names, or how many more nodes are needed. Empty: this node forms no cluster, and hears none.
+        /// The voters' names, or how many more nodes are needed. The list is empty if this node does not form a cluster
+        /// itself, and hears none.
         missing: Vec<String>,
     },
     /// A node that may found a cluster has had none for a long time, and no trouble explains that.
     SlowStart {
-        /// The node that is to found the cluster, or to let this one in.
+        /// The node that is expected to create the cluster, or to admit this one.
         awaited: Option<Name>,
         /// How many other nodes are starting, if they are many.
         crowd: Option<usize>,
@@ -87,13 +88,13 @@ pub enum Event {
         /// The reason for the transfer.
         reason: TransferReason,
     },
-    /// The transfer failed, and this node goes on as leader.
+    /// The transfer has failed, and this node remains the leader.
     TransferFailed {
         /// The intended successor.
         to: String,
     },
-    /// The lead is being handed over, and the claim to be the only leader is withdrawn. Stop what
-    /// rests on it, then say [`Input::Relinquished`](crate::Input::Relinquished).
+    /// Leadership is being transferred, and the lease is withdrawn. Stop all work that depends on it, then send
+    /// [`Input::Relinquished`](crate::Input::Relinquished).
     Relinquish,
     /// This node, the leader, has proposed another lease.
     LeaseChanged {
@@ -125,8 +126,8 @@ pub enum Event {
     Pair(PairEvent),
     /// The autopilot takes a step, for this reason.
     Autopilot(String),
-    /// The node's cluster was empty and has ended in favour of another, to which this node belongs. The node
-    /// has stopped: its data directory is to be emptied, and started on as a new node.
+    /// The node's cluster was empty, and has ended in favour of another one, to which the named node belongs. This node
+    /// has stopped. Empty its data directory, and start a new node on it.
     Retired(Name),
     /// The node must stop.
     Stop(StopReason),
@@ -141,7 +142,7 @@ pub enum LeaseReason {
     Failover(Option<String>),
     /// A round trip to the broker takes this long, so stalls are likely.
     DistantBroker(Duration),
-    /// A leader was silent but alive. This is for how long, if this node has measured it.
+    /// A leader was alive but silent. The value is the length of the silence, if this node has measured it.
     Stall(Option<Duration>),
     /// No more stalls are expected.
     Steady,
@@ -233,7 +234,7 @@ pub enum VoterState {
 pub enum Part {
     /// A member that votes and holds the state.
     Voter,
-    /// A member that votes and holds the log alone.
+    /// A member that votes and stores the log, but no state.
     Witness,
     /// A member without a vote.
     Learner,

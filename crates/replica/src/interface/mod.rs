@@ -82,7 +82,7 @@ pub enum Input {
     Connected(Session),
     /// The session with this broker is gone.
     Disconnected(Link),
-    /// The brokers that there are sessions with all take packets of so many bytes.
+    /// All connected brokers accept packets of this many bytes.
     PacketLimit(usize),
     /// This broker does not let the node publish on this topic.
     Forbidden(Link, String),
@@ -94,7 +94,7 @@ pub enum Input {
         topic: String,
         /// The message's payload.
         payload: Bytes,
-        /// Whether the broker had kept it from before.
+        /// Whether this is a retained message, which the broker had stored earlier.
         retained: bool,
     },
     /// All writes up to this one are durable.
@@ -105,7 +105,7 @@ pub enum Input {
     PairNotesSaved(bool),
     /// The command of [`Effect::Fence`] has ended; `true` if it has confirmed that the peer is off.
     Fenced(bool),
-    /// A caller in this process wants something.
+    /// A request from a caller in this process.
     Request {
         /// The caller's token, given back with the result.
         token: Token,
@@ -119,9 +119,9 @@ pub enum Input {
     },
     /// The callers of these requests have gone. The requests end as if they had timed out.
     Cancel(BTreeSet<Token>),
-    /// A caller wants something of this node as the leader, and of no other.
+    /// A task that this node must run as the leader, and must not forward.
     Task(LeaderTask),
-    /// A caller wants to know of changes of the state.
+    /// A caller starts to watch for changes of the state.
     Watch {
         /// The caller's token.
         token: Token,
@@ -132,8 +132,7 @@ pub enum Input {
     },
     /// A caller ends its watch.
     Unwatch(Token),
-    /// A warning for the operator about a disk that still takes writes;
-    /// `None`: nothing any more.
+    /// A warning for the operator about a disk that still accepts writes. `None` clears the warning.
     Disk(Option<protocol::wire::Problem>),
     /// A mistake in the configuration file, or `None` once it is corrected.
     ConfigProblem(Option<protocol::wire::Problem>),
@@ -155,18 +154,17 @@ pub enum Input {
     SetInterest(crate::presence::Interest),
     /// The program's work or its progress changed.
     SetWork(crate::WorkSummary),
-    /// The cluster keys changed: the first seals, all are accepted. The sessions to come need a new
-    /// [`SessionPlan`](crate::SessionPlan); the present one's will stays as it was left at the broker.
+    /// The cluster keys have changed. The first one seals frames, and all are accepted. Later sessions need a new
+    /// [`SessionPlan`](crate::SessionPlan). The will of the current session stays unchanged on the broker.
     SetKeys(KeyRing),
-    /// The callers that acted on this node's being the only leader have stopped: the answer to
-    /// [`Event::Relinquish`].
+    /// The answer to [`Event::Relinquish`]: all callers that relied on this node being the only leader have stopped.
     Relinquished,
     /// The machine is shutting down. [`Input::Leave`] follows.
     SystemStopping,
-    /// The node is to stop: if it leads, it hands the lead over first. [`Replica::has_stopped`](crate::Replica::has_stopped)
-    /// tells when it is done.
+    /// Stops the node in order. A leader first hands over the lead.
+    /// [`Replica::has_stopped`](crate::Replica::has_stopped) returns `true` once the node has finished.
     Leave,
-    /// The node is to stop at once: it says farewell.
+    /// Stops the node at once. It still publishes its farewell status.
     Shutdown,
     /// Time has passed.
     Tick,
@@ -201,16 +199,16 @@ pub enum Effect {
     Publish(Publish),
     /// Publish this in the session with this broker.
     PublishOver(Link, Publish),
-    /// Make this durable, then say [`Input::Persisted`].
+    /// Make this durable, then send [`Input::Persisted`].
     Persist(Persist),
-    /// Make the formation record durable, then say [`Input::FormationSaved`].
+    /// Make the formation record durable, then send [`Input::FormationSaved`].
     SaveFormation(Bytes),
-    /// Replace the file of a pair's notes in one step, then say [`Input::PairNotesSaved`].
+    /// Replace the file of a pair's notes atomically, then send [`Input::PairNotesSaved`].
     SavePairNotes(Bytes),
     /// Subscribe to this topic, also if it is subscribed already, so that the broker sends what it retains.
     Read(String),
-    /// Run the fence command against this node, then say [`Input::Fenced`]. The command is asked to wait so long
-    /// between reaching the power switch and using it.
+    /// Run the fence command against the named node, then send [`Input::Fenced`]. The command is asked to wait for the
+    /// given time between reaching the power switch and using it.
     Fence(Name, Duration),
     /// End the fence command at once. [`Input::Fenced`] still follows.
     CancelFence,

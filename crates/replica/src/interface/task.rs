@@ -1,4 +1,4 @@
-//! Tasks that a node does as the leader or not at all, and their results. `serve/tasks.rs` carries them out.
+//! Tasks that a node runs as the leader or not at all, and their results. `server/tasks.rs` carries them out.
 
 use bytes::Bytes;
 use protocol::name::Metric;
@@ -16,16 +16,16 @@ pub struct LeaderTask {
     pub token: Token,
     /// The work to do.
     pub work: Work,
-    /// The task was asked for no earlier than this.
+    /// The earliest time at which the task may have been requested.
     pub since: Time,
-    /// The task's deadline: it is not begun from then on, and has ended by then.
+    /// The task's deadline. The task does not start after this time, and has ended by then.
     pub until: Time,
 }
 
 /// The kinds of work that a leader can be asked for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Work {
-    /// Nothing: to know that it leads is enough.
+    /// Only confirms that this node leads.
     Confirm,
     /// Lists the members of the cluster.
     Members,
@@ -39,10 +39,10 @@ pub enum Work {
         transaction: Transaction,
         /// Nothing is done if a key in one of these ranges has a lease.
         unleased: Vec<KeyRange>,
-        /// The write's identity; `None`: its copies are not recognised.
+        /// The write's identity. Without one, copies of the write are not recognised.
         write_id: Option<WriteId>,
     },
-    /// Does no write, and tells what a copy of it has come to, if one came before: else
+    /// Writes nothing, and returns the result of an earlier copy of the write. If there was none, the result is
     /// [`TaskEnd::Busy`].
     Recall {
         /// The key that the write changes.
@@ -55,7 +55,7 @@ pub enum Work {
 /// The result of a task.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TaskEnd {
-    /// This node led.
+    /// A quorum has confirmed that this node leads.
     Confirmed,
     /// The members of the cluster.
     Members {
@@ -68,13 +68,13 @@ pub enum TaskEnd {
     },
     /// The keys.
     Range(RangeReading),
-    /// The write has been looked at, now or as the copy of an earlier one.
+    /// The write was evaluated, either now or as an earlier copy.
     Written {
         /// The write's conditions held, and the key is changed.
         applied: bool,
-        /// The revision that it made; where it made none, the state's.
+        /// The revision that the write created, or the state's revision if it created none.
         revision: u64,
-        /// Where it is not applied, the key as it stands, without its value.
+        /// The current key without its value, for a write that was not applied.
         found: RangeReading,
         /// The results of its actions; none for a copy.
         results: Vec<ActionResult>,
@@ -83,9 +83,9 @@ pub enum TaskEnd {
     },
     /// A key that the write would change has a lease: nothing was done.
     Leased,
-    /// This node does not lead, or cannot tell: nothing was done, and nothing is to be said.
+    /// This node does not lead, or cannot confirm that it does. Nothing was done, and the client should get no answer.
     NotLeader,
-    /// The leader had no room for the write, or was replaced before it had: nothing was done.
+    /// The leader had no room for the write, or was replaced before it had room. Nothing was done.
     Busy,
     /// The state is full: nothing was done.
     Full(u64),

@@ -1,4 +1,4 @@
-//! Recognising a write that is asked for again, by a record in the state.
+//! Recognises a repeated write by a record in the state.
 
 use bytes::Bytes;
 use protocol::hash::digest;
@@ -12,7 +12,7 @@ pub(crate) const RECORD_BYTES: usize = REQUESTS.len() + 16 + 17 + PAIR_OVERHEAD;
 /// The identity of a write, by which its copies are recognised.
 #[derive(Clone, Copy, Debug, Eq)]
 pub struct WriteId {
-    /// A hash of the sender's name for the write. A sender may call several writes the same.
+    /// A hash of the sender's name for the write. A sender may use one name for several writes.
     pub name: [u8; 16],
     /// A hash of the write's contents.
     pub words: [u8; 16],
@@ -44,13 +44,13 @@ impl WriteId {
         }
     }
 
-    /// This id, also looked for under this name.
+    /// Returns this id with a second name under which its record is looked up.
     pub fn or_called(self, other: [u8; 32]) -> WriteId {
         let other_name = Some(WriteId::of(other, other).name);
         WriteId { other_name, ..self }
     }
 
-    /// This id, also recorded under this name.
+    /// Returns this id with a second name under which it is recorded.
     pub fn also_recorded_as(self, other: [u8; 32]) -> WriteId {
         let also_recorded_as = Some(WriteId::of(other, other).name);
         WriteId {
@@ -59,7 +59,7 @@ impl WriteId {
         }
     }
 
-    /// Whether the records of one are looked at for the other.
+    /// Whether the two ids may refer to the same record.
     pub(crate) fn may_be(self, other: WriteId) -> bool {
         self.name == other.name
             || self.other_name == Some(other.name)
@@ -84,7 +84,7 @@ impl WriteId {
         names.into_iter().flatten().map(record_key)
     }
 
-    /// Keeps what came of a write.
+    /// Returns the actions that record whether the write was applied.
     pub fn records(self, applied: bool, lease: LeaseId) -> impl Iterator<Item = Action> {
         let value: Bytes = [&[u8::from(applied)], &self.words[..]].concat().into();
         self.record_keys().map(move |key| Action::Put {

@@ -140,7 +140,7 @@ impl LeasePolicy {
             .collect()
     }
 
-    /// `None` if the node has not been heard since this process started.
+    /// Returns the lease that a node asks for, or `None` if it has not been heard since this process started.
     fn lease_asked_by(
         &self,
         cx: &Context,

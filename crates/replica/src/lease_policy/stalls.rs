@@ -106,7 +106,8 @@ impl LeasePolicy {
         let is_loaded = cx.presence.rush.causes_load(now);
 
         let stalls = &mut self.stalls;
-        // A follower is not told why the lease has grown, and is to keep it if it becomes the leader.
+        // A follower does not learn why the lease has grown. It assumes a stall, so that it keeps the lease if it
+        // becomes the leader.
         if std::mem::replace(&mut stalls.lease, lease) < lease && is_long && !leads && !is_loaded {
             stalls.last_stall = Some((now, None));
         }

@@ -1,4 +1,4 @@
-//! Forming the cluster, and carrying out what consensus asks for from then on.
+//! Forms the cluster, steps Raft and carries out its effects.
 
 use protocol::state::store::Store;
 use protocol::wire::{Body, Formation, Hello, command, to_vec};
@@ -13,7 +13,7 @@ use crate::replica::Replica;
 const CHECKSUM_VERSION: u8 = 3;
 
 impl Replica {
-    /// The name is free: the node takes part from now on.
+    /// Enters the running phase, once the node's name is known to be free.
     pub(super) fn run(&mut self) {
         self.cx.phase = Phase::Running;
         self.measure_distance();
@@ -46,11 +46,11 @@ impl Replica {
         let step = self.cx.lobby.saved(holds, self.cx.now);
         self.form(step);
         if let Some(formation) = self.cx.lobby.formation().cloned() {
-            // The others may be waiting for our word, if it counts.
+            // The other nodes may be waiting for this voter's confirmation.
             if formation.voters.contains_key(&self.cx.endpoint.key) {
                 let rivals = self.cx.lobby.rivals();
                 self.with_split_brain(|split, node, _| split.note_rivals(node, rivals));
-                // Without a report it would be taken for an older build, which yields to no other cluster.
+                // Without a report, this node would be mistaken for an older build, which yields to no other cluster.
                 let hello = Hello {
                     report: Some(Box::default()),
                     ..self.cx.lobby.hello(true)
@@ -99,7 +99,7 @@ impl Replica {
         self.steering.on_started(&self.cx);
         self.cx.outdated.rank = true;
         let (part, is_restart) = (self.cx.part(), !empty);
-        // The log may know of later members than the formation; one that joins has yet to hear of them.
+        // The log may list newer members than the formation record. A node that is only joining does not know them yet.
         let mut voters: Vec<String> = match part == Part::Voter || is_restart {
             true => self.cx.voters().into_values().collect(),
             false => Vec::new(),
@@ -115,7 +115,7 @@ impl Replica {
         self.announce_round_trip();
     }
 
-    // From then on.
+    // After the cluster has formed.
 
     pub(super) fn on_persisted(&mut self, seq: PersistSeq) {
         if seq > PersistSeq(0) {
@@ -147,7 +147,7 @@ impl Replica {
                 self.disk.on_write_requested(persist.seq, self.cx.now);
                 self.cx.effects.push(Effect::Persist(persist));
             }
-            // A node that shares its key with another process sends nothing in consensus.
+            // A node that shares its id with another process sends no Raft messages.
             raft::Effect::Broadcast(_) | raft::Effect::Send { .. }
                 if self.duplicates.is_silent() => {}
             raft::Effect::Broadcast(_) | raft::Effect::Send { .. } if self.stands_back() => {}
@@ -252,7 +252,7 @@ impl Replica {
 
     pub(super) fn restore(&mut self, snapshot: &raft::Snapshot) {
         if self.cx.witness {
-            return; // The bytes are for others.
+            return; // A witness keeps snapshots only for other nodes.
         }
         let last = snapshot.meta.last.index;
         match Store::restore(&snapshot.data) {

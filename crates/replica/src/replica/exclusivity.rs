@@ -1,15 +1,19 @@
 //! Decides whether this node may act as the only leader.
 //!
 //! This is the library's main promise: the leases that [`Replica::lease`] and [`Replica::finishing_lease`] return on
-//! different nodes never overlap. Raft grants a lease, and every other rule can only shorten or withhold it.
+//! different nodes do not overlap. Raft grants a lease, and every other rule can only shorten or withhold it.
+//!
+//! The first rule assumes that clock drift stays within the configured bound, and the rule for `elect` assumes one
+//! broker process. Without `elect`, `replicas` or `--take-over-after`, another cluster is excluded only once it is
+//! heard. The same is always true of a process with this node's id.
 //!
 //! | condition | fault that it excludes | code | model in `spec` |
 //! |---|---|---|---|
 //! | A quorum has confirmed the leader within the lease, and the leader has waited out all earlier leases. | Two leaders of one cluster. | `Raft::lease` | `Lease.tla` |
 //! | The node has found its name free, and has not stopped. | Two processes with one name. | `identity/name_probe.rs` | none |
-//! | No other process has its node id. | A copied data directory. | `duplicates.rs` | none |
-//! | Every other cluster that it hears has yielded, and its term is above theirs. | Clusters that were created apart, and a restored disk image. | `split_brain/handshake.rs` | `Meeting.tla`, `Images.tla` |
-//! | With `elect`, it has listened for the longest lease, and a recent heartbeat has passed the broker. | A new cluster beside a leader that is cut off. | `split_brain/contact.rs` | none |
+//! | It has no unresolved conflict with another process that has its node id. | A copied data directory. | `duplicates.rs` | none |
+//! | Every other cluster that it hears has yielded, and no operator has to choose between them. Its term is above theirs, and above the one that the broker retains. | Clusters that were created apart, and a restored disk image. | `split_brain/handshake.rs` | `Meeting.tla`, `Images.tla` |
+//! | With `elect`, it has listened for the longest lease or was handed the lead, and a recent heartbeat has passed the broker. | A new cluster beside a leader that is cut off. | `split_brain/contact.rs` | none |
 //! | With `replicas`, a majority of the processes backs it. | A partitioned broker. | `backing` | `Backing.tla` |
 //! | With `--take-over-after`, a sole voter has a permit that outlasts the lease. | A peer that has taken over. | `pair/silence.rs` | `TakeOver.tla` |
 //! | Without a session, it keeps only the lease that it had when the session ended. | A sole voter that renews its lease while it is cut off. | this file | none |
@@ -23,9 +27,11 @@ use crate::replica::Replica;
 use crate::split_brain::Situation;
 
 impl Replica {
-    /// The time in which this node is certainly the only leader. A node that is cut off lets its last lease run to its end.
+    /// Returns the interval in which this node is certain to be the only leader. A node that is cut off keeps its last
+    /// lease until that ends, unless it has heard another cluster.
     ///
-    /// `None` also while another cluster uses our name, or another process our node id.
+    /// Returns `None` on any other node, and also while another cluster uses this cluster's name or another process
+    /// uses this node's id.
     pub fn lease(&self) -> Option<Lease> {
         let raft = self.cx.raft.as_ref()?;
         if self.can_work() {

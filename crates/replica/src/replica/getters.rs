@@ -32,12 +32,12 @@ impl Replica {
         self.cx.witness
     }
 
-    /// The node's own metric, also while it has stepped down.
+    /// The metric that the program has set, even while the node has stepped down.
     pub fn metric(&self) -> Metric {
         self.steering.metric()
     }
 
-    /// The leader's metric, as it last said.
+    /// The metric that the leader last published.
     pub fn leader_metric(&self) -> Option<Metric> {
         let leader = self.cx.leader()?;
         if leader == self.cx.endpoint.name {
@@ -46,7 +46,7 @@ impl Replica {
         self.cx.presence.get(&leader).map(|node| node.metric)
     }
 
-    /// The replicated state as it stands here; may be behind the leader's.
+    /// This node's copy of the replicated state, which may lag behind the leader's.
     pub fn store(&self) -> &Store {
         &self.cx.store
     }
@@ -59,7 +59,7 @@ impl Replica {
         }
     }
 
-    /// The id of that cluster.
+    /// The id of the cluster that this node belongs to.
     pub fn cluster_id(&self) -> Option<crate::ClusterId> {
         self.cx.endpoint.cluster_id()
     }
@@ -69,7 +69,7 @@ impl Replica {
         self.cx.raft.as_ref()
     }
 
-    /// The process.
+    /// The random id of this run of the node.
     pub fn incarnation(&self) -> Incarnation {
         self.cx.endpoint.incarnation
     }
@@ -94,7 +94,8 @@ impl Replica {
         self.cx.leader()
     }
 
-    /// Whether the node knows the cluster that it belongs to, from its disk or since.
+    /// Whether the node belongs to a cluster, either according to its disk or because it has formed or joined one
+    /// since.
     pub fn is_formed(&self) -> bool {
         self.cx.is_formed()
     }
@@ -104,7 +105,9 @@ impl Replica {
         self.cx.members()
     }
 
-    /// Whether this cluster gives votes to new nodes by itself, as under `--auto`.
+    /// Whether this cluster gives votes to new nodes by itself.
+    ///
+    /// It does if one node created it, or if it was restored or recovered and this node runs with `--auto`.
     pub fn grows(&self) -> bool {
         self.cx.grows()
     }
@@ -139,7 +142,7 @@ impl Replica {
         self.cx.raft.is_some().then(|| self.cx.is_member(key))
     }
 
-    /// Whether the node has nothing more to do.
+    /// Whether the node has stopped, and needs no further steps.
     pub fn has_stopped(&self) -> bool {
         self.cx.phase == Phase::Stopped
     }

@@ -1,4 +1,4 @@
-//! Handing each input, and each message from the broker, to the part of the node that it concerns.
+//! Routes each input, and each message from the broker, to the part of the node that handles it.
 
 use bytes::Bytes;
 use protocol::channel::endpoint::{Endpoint, Incoming};
@@ -270,12 +270,12 @@ impl Replica {
         if let Err(Refused::Replayed) = &received
             && self.cx.endpoint.has_several
         {
-            return Ok(()); // It came by another broker before.
+            return Ok(()); // Another broker has already delivered this frame.
         }
         for incoming in received? {
             let is_client =
                 || !self.cx.is_member(incoming.key) && !self.cx.presence.tracks(&incoming.from);
-            // A node's roll call asks single nodes, and has no use for the paths.
+            // A roll call also sends status requests, to single nodes. Those need no test of the paths.
             if incoming.body == Body::StatusRequest
                 && (matches!(topic, Topic::Broadcast { .. }) || is_client())
             {
@@ -288,7 +288,7 @@ impl Replica {
                 self.duplicates
                     .on_duplicate_lives(&mut self.cx, &name, incarnation);
             }
-            // The leader had to admit us first, and has not kept our requests.
+            // The leader has dropped the requests that arrived before the handshake, so send them again.
             if self.cx.leader().as_ref() == Some(&name) {
                 self.cx.requests.on_new_leader(self.cx.now);
             }
@@ -311,7 +311,7 @@ impl Replica {
     ) -> Result<(), Refused> {
         let ours = *node == self.cx.endpoint.name;
         if payload.is_empty() {
-            // An MQTT client removed a retained status: if it was ours, it is put back.
+            // An MQTT client has removed a retained status. If it was this node's, publish it again.
             if ours {
                 self.announcer.restore_status(&self.cx);
             }
@@ -361,8 +361,8 @@ impl Replica {
         }
         let of_voter = self.cx.is_voter(claim.node.key);
         if ours {
-            // A status that the broker kept is replaced by our birth anyway. Brokers may pass on to
-            // each other what we said to one of them.
+            // A retained status needs no repair, because this node replaces it anyway. Bridged brokers may also forward
+            // the status of one of its sessions to another.
             let is_live = self.cx.endpoint.incarnation == incarnation
                 && self.cx.live.contains(claim.session());
             if !(claim.is_online() && (is_live || retained)) {
@@ -386,7 +386,7 @@ impl Replica {
         self.cx.outdated.rank |= of_voter;
         match meaning {
             Meaning::SessionEnded(session) if !retained => {
-                // A node that is gone no longer stands before us in the succession.
+                // A node that has left no longer ranks ahead of this one.
                 self.update_rank();
                 self.consensus(raft::Input::LeaderGone { session });
             }
@@ -395,8 +395,8 @@ impl Replica {
         Ok(())
     }
 
-    /// Whether it is under the key that was replaced: a will that was left before. It is not believed,
-    /// since others may have that key by now, but its node can be asked.
+    /// Whether a status is signed with the previous cluster key, as a will from before the change is. Such a status is
+    /// not trusted, since the key may have leaked, but it is a reason to check its node.
     fn was_tagged_before(&self, node: &Name, payload: &[u8]) -> bool {
         let Endpoint {
             topics, retired, ..
@@ -518,7 +518,7 @@ impl Replica {
             direct_peers,
             report,
         } = self.facts();
-        // Clients go to whichever leader is named, and are to find that of the cluster that goes on.
+        // Clients follow whichever leader is named, so name none if another cluster has precedence.
         status
             .leader
             .take_if(|_| self.split_brain.senior().is_some());
@@ -527,7 +527,8 @@ impl Replica {
         self.answer_where_asked(from, lobby, &answer);
     }
 
-    /// Tells what our own copy says; before anything is applied, it would deny what is there.
+    /// Answers from the local state. A node that has applied nothing stays silent, since it would report existing keys
+    /// as missing.
     fn answer_stale_read(&mut self, from: &Name, read: StaleRead, lobby: bool) {
         if self.cx.raft.is_none() || self.cx.store.applied() == raft::Index(0) {
             return;

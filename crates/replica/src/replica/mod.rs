@@ -100,7 +100,8 @@ impl Replica {
     /// every challenge come from it.
     ///
     /// # Errors
-    /// When the prefix cannot stand in a topic, or the formation record cannot be read.
+    /// Fails if the prefix is not valid in a topic, if the formation record cannot be read, or if the disk does not
+    /// match the configuration. See [`StartError`].
     pub fn new(
         config: Config,
         formation: Option<&[u8]>,
@@ -240,7 +241,7 @@ impl Replica {
         self.steer();
         self.follow_presence();
         self.announce();
-        // Last, so that a node which stops here has sent all that it owes.
+        // This comes last, so that a node which stops here has already sent its pending messages.
         if let Some(reason) = self.steering.check_membership(&mut self.cx) {
             self.stop(reason);
         }
@@ -332,14 +333,14 @@ impl Replica {
             if of_voter {
                 self.voter_monitor.on_voters_changed();
             }
-            // Observers come and go by the thousand, and each look goes through all of them.
+            // Recomputing the sources scans all nodes, so skip it for observers, of which there may be thousands.
             self.cx.outdated.sources |= self.cx.is_or_claims_to_be_voter(event.node());
             if self.roll_call.watches(&self.cx, event.node()) {
                 self.cx.event(Event::Presence(event));
             }
         }
         self.keep_pair();
-        // Again, because the tiebreaker may just have made this node the only voter.
+        // This runs a second time because the tiebreaker may just have made this node the only voter.
         self.keep_lone();
     }
 

@@ -1,4 +1,4 @@
-//! The node's side of `pair/`: describing its situation, and carrying out the actions.
+//! Describes the node's situation to `pair`, and carries out its actions.
 
 use std::time::Duration;
 
@@ -87,7 +87,7 @@ impl Replica {
         self.pair.as_ref().is_some_and(Pair::is_fencing)
     }
 
-    /// Whether no claim may begin, because the peer may take over before its end.
+    /// Whether new claims must wait, because the peer could take over before they end.
     pub(crate) fn awaits_permit(&self) -> bool {
         let pair = self.pair.as_ref();
         pair.is_some_and(|pair| {
@@ -116,13 +116,14 @@ impl Replica {
         !self.cx.live.is_empty() || self.may_work_offline()
     }
 
-    /// When a member of a pair that has had no session runs without one.
+    /// The time at which a member of a pair starts to run if it still has no session.
     pub(super) fn offline_start(&self) -> Option<Time> {
         let waits = self.cx.phase == Phase::Waiting && self.cx.is_formed();
         self.pair.as_ref().filter(|_| waits).map(Pair::starts_at)
     }
 
-    /// Whether this node is to be silent, so that its peer goes on: with a disk that hangs it would hold up every write.
+    /// Whether this node stays silent so that its peer can continue alone. With a hung disk, it would block every
+    /// write.
     pub(super) fn stands_back(&self) -> bool {
         self.disk.is_hung() && self.ask_pair(Pair::is_ready_to_go_alone)
     }

@@ -133,7 +133,7 @@ impl Replica {
         if let Some(raft) = &self.cx.raft {
             self.cx.requests.learn(raft.commit_index());
         }
-        // Without a leader no request is sent, so that none is in doubt.
+        // No request is sent without a leader, so a request that times out meanwhile is known to have had no effect.
         let Some(leader) = self.cx.leader() else {
             return;
         };
@@ -162,9 +162,12 @@ impl Replica {
         Answer::Granted(grant)
     }
 
+    /// Renews a claim on a sole voter that cannot commit yet.
+    ///
     /// With lease reads, a new leader commits nothing until its predecessor's lease has ended. That wait would stop the
-    /// service of a machine whose standby has failed while it led. A sole voter knows all that will be committed, so it
-    /// renews a claim that its whole log keeps. It gives the claim its whole time again when it begins to count.
+    /// service of a machine whose standby has failed while it led. A sole voter knows that its whole log will be
+    /// committed, so it can renew any claim that still exists at the end of the log. The claim gets its full time to
+    /// live again when the lease clock starts.
     pub(super) fn renew_before_commit(&self, lease: LeaseId) -> Option<Answer> {
         let waits = self.cx.raft.as_ref()?.waits_as_sole_voter();
         let is_frozen = || self.split_brain.has_cause_to_freeze(&self.situation());

@@ -33,7 +33,7 @@ pub struct Sizes {
 }
 
 impl Replica {
-    /// Sizes at this moment. Takes the longer the more locks there are.
+    /// Returns the current sizes. The cost grows with the number of locks.
     pub fn sizes(&self) -> Sizes {
         let (mut locks, mut lock_entries) = (0, 0);
         for prefix in QUEUES {

@@ -1,4 +1,4 @@
-//! The node's side of `split_brain/`: describing its situation, and carrying out the actions.
+//! Describes the node's situation to `split_brain`, and carries out its actions.
 
 use bytes::Bytes;
 use protocol::channel::keys::{Incarnation, Nonces};

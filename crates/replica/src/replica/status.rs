@@ -56,8 +56,11 @@ impl Replica {
         }
     }
 
-    /// A status lists voters by name. So a witness that lost its disk is called a learner until it has its vote again,
-    /// or it would be counted as the voter of its name. A node whose disk hangs cannot vote either.
+    /// Returns the role that the status shows.
+    ///
+    /// A status lists voters by name, so a witness that has lost its disk shows as a learner until it votes again.
+    /// Otherwise it would be mistaken for the voter with its name. A node whose disk hangs cannot vote either, and
+    /// shows as stalled.
     fn role_for_operators(&self) -> &'static str {
         if self.disk.is_hung() && !self.cx.leads() {
             return "stalled";
@@ -77,7 +80,7 @@ impl Replica {
         texts.reduce(|all, next| format!("{all}; also, {next}"))
     }
 
-    /// What this node says of itself in its retained status.
+    /// The contents of this node's retained status.
     pub(super) fn condition(&self) -> Condition {
         // The founder of a new cluster has to start above the terms that any of its nodes has seen.
         let term = match self.cx.raft.is_none() && self.cx.mode.is_elect() {

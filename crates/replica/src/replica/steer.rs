@@ -50,7 +50,8 @@ impl Replica {
                 self.steering.on_transfer_begun(&mut self.cx, to, reason);
             }
             Action::MoveVote(members, why) => {
-                // Raft refuses while the learner's last answer is old, and asks for a new one. That brings the next try.
+                // Raft refuses if the learner has not answered recently, and asks it again. The answer triggers the
+                // next attempt.
                 if self.change_configuration(reconfigure(members)) {
                     self.steering.on_vote_moved(self.cx.now);
                     self.cx.event(Event::Autopilot(why));

@@ -82,7 +82,8 @@ impl Replica {
         could.then(|| raft.last())
     }
 
-    /// Returns whether this node is the one to take over. If not, it asks the others, or `forwards` the order.
+    /// Returns whether this node should take over. Otherwise it asks the nodes that have not answered or, if `forwards`
+    /// is set, passes the order to the node with the newest log.
     fn is_best_survivor(&mut self, forwards: bool) -> bool {
         let unanswered = self.survivors.unanswered(&self.cx, self.backing.census());
         for (name, key) in &unanswered {

@@ -99,8 +99,9 @@ impl RollCall {
             None => cx.lobby.observes(),
             Some(_) => !cx.is_voter(cx.endpoint.key),
         };
-        // A learner without a leader may be the last node that can tell an empty one of this cluster, which would
-        // otherwise create a second cluster. If one exists already, such as a recovered one, a new node belongs there.
+        // A learner without a leader may be the last node that can tell an empty node about this cluster. Without its
+        // answer, that node would create a second cluster. If another cluster already exists, such as a recovered one,
+        // new nodes belong there.
         let is_member = cx.is_member(cx.endpoint.key) || cx.lobby.is_auto();
         let must_answer = is_member && !cx.is_led() && !hears_other_cluster;
         cx.endpoint.observes = has_no_vote && !must_answer;

@@ -23,7 +23,7 @@ use crate::presence::agreed::{AgreedNode, AgreedRole};
 use crate::roll_call::RollCall;
 use crate::roll_call::metric_updates::MetricUpdates;
 
-/// The most records in one entry, and their most bytes.
+/// The most records in one entry, and the limit on their total size.
 const BATCH: usize = 256;
 const BATCH_BYTES: usize = 48 << 10;
 

@@ -44,11 +44,11 @@ pub(super) struct Capacity {
 /// Whether there is room for a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fits {
-    /// The write makes the state larger by so many bytes at most.
+    /// The write fits, and adds at most this many bytes.
     Yes(usize),
     /// The answer depends on writes that are under way.
     NotYet,
-    /// The state holds so many bytes of its kind at most.
+    /// The write would exceed this limit, in bytes.
     No(u64),
 }
 

@@ -9,7 +9,8 @@
 //! - A write with an id leaves a record for as long as copies of it can arrive. A copy gets the first result.
 //!
 //! A record is a key under a lease, stored by the same entry as the write. A confirmed leader can look it up locally,
-//! because it has all that earlier leaders committed, and no other node writes in its term.
+//! because it has all that earlier leaders committed, and no other node writes in its term. Records are ordinary keys,
+//! so every build that has leases keeps and expires them.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -76,10 +77,10 @@ impl RecordLease {
     /// How long such a lease lives. It takes records for the first half, so each is kept for 30 s at least.
     pub const TTL: Duration = Duration::from_secs(60);
 
-    /// How many records one lease takes; it holds 10,000 keys.
+    /// The most records under one lease, which can hold 10,000 keys.
     const MAX_RECORDS: usize = 8_000;
 
-    /// For a lease that was granted at `since`.
+    /// Wraps a lease that was granted at `since`.
     pub fn new(lease: LeaseId, since: Time) -> RecordLease {
         RecordLease {
             lease,
@@ -88,7 +89,7 @@ impl RecordLease {
         }
     }
 
-    /// The lease for so many more records, unless it is too old or full.
+    /// Returns the lease for `records` more records, unless it is too old or full.
     pub fn take(&mut self, records: usize, now: Time) -> Option<LeaseId> {
         let has_room = now < self.since + Self::TTL / 2 && self.count < Self::MAX_RECORDS;
         self.count += records;
@@ -226,8 +227,10 @@ impl Server {
         self.end_task(cx, token, end.unwrap_or(self.end_of_unproposed(cx, token)));
     }
 
-    /// Only a leader without a successor can tell that nothing was done: a late copy of the request goes to the next
-    /// one. With lease reads a node is confirmed even while its successor waits for the lease.
+    /// Returns the result of a task that was never proposed.
+    ///
+    /// Only a leader without a successor can say that nothing was done, because a late copy of the request goes to the
+    /// next leader. With lease reads, a node is confirmed even while its successor waits for the lease.
     fn end_of_unproposed(&self, cx: &Context, token: Token) -> TaskEnd {
         let task = self.tasks.tasks.get(&token);
         let is_same_term = task.is_some_and(|task| task.confirmed_in == Some(cx.term()));
@@ -239,7 +242,8 @@ impl Server {
         }
     }
 
-    /// Raft has answered a read, and this node still `leads` or not. Returns whether the read belonged to a task.
+    /// Handles Raft's answer to a read. `leads` says whether a quorum has confirmed this node. Returns whether the read
+    /// belonged to a task.
     pub(super) fn task_confirmed(&mut self, cx: &mut Context, id: ReadId, leads: bool) -> bool {
         let Some(token) = self.tasks.confirming.remove(&id) else {
             return false;
@@ -346,7 +350,7 @@ impl Server {
         let bytes = match self.capacity.fits(&cx.store, cx.is_current(), None, &write) {
             Fits::Yes(bytes) if is_known_again => bytes,
             Fits::No(limit) => return self.end_task(cx, token, TaskEnd::Full(limit)),
-            // Records go after a minute.
+            // Records expire after a minute, which frees their room.
             Fits::Yes(_) | Fits::NotYet => {
                 self.tasks.ready.push_back(token);
                 return self.tasks.propose_again(cx.now + SOON);

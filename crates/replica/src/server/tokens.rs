@@ -45,7 +45,7 @@ impl Server {
         self.tokens.unannounced = Some((first, index));
     }
 
-    /// The floor in the state has to be the newest in the log, since a skip writes it again.
+    /// A skip rewrites the token floor, so it must wait until the state has the newest floor in the log.
     fn may_skip_revisions(&self, cx: &Context) -> bool {
         let (term, index) = self.tokens.skipped;
         let is_under_way = term == cx.term() && index > cx.store.applied();

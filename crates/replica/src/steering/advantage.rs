@@ -1,4 +1,4 @@
-//! Telling a lasting change of metrics from jitter.
+//! Distinguishes a lasting change of metrics from jitter.
 //!
 //! A node has an *advantage* while its metric is better than a reference, such as the leader's. If an advantage shrinks
 //! or ends before it has lasted, the amount that it lost is remembered as that node's *jitter*. An advantage has lasted
@@ -119,7 +119,7 @@ impl Advantages {
         self.jitter.get(&key).map_or(0.0, |(size, _)| *size)
     }
 
-    /// Jitter of a similar size renews the memory, so that it does not lapse while the metric goes on jittering.
+    /// Records jitter. A similar size renews the record, so that it does not expire while the metric keeps jittering.
     fn record_jitter(&mut self, key: NodeKey, size: f64, now: Time) {
         let known = self.jitter_of(key);
         if size >= known / 2.0 {

@@ -1,8 +1,9 @@
 //! Keeps the number of voters by giving a silent voter's vote to an observer. This is off by default.
 //!
 //! A voter counts as gone once it has not answered for the dwell time. Wills and presence play no part. Its replacement
-//! must have been online for as long. That is added as a learner, and once it has caught up, one joint change promotes
-//! it and removes the voter. If too few voters answer, nothing is done, because the leader may be the one that is cut off.
+//! must have been online for as long, and is first added as a learner. Once that has caught up, one joint change
+//! promotes it and removes the voter, so the number of voters never falls and never exceeds the target. If too few
+//! voters answer, nothing is done, because the leader may be the one that is cut off.
 //!
 //! `growth.rs` and pairs use the same observations.
 
@@ -58,7 +59,8 @@ impl AutopilotState {
 }
 
 impl Steering {
-    /// On the leader, records which nodes answer, if that is due. Returns whether it was, and so votes may move now.
+    /// On the leader, records which nodes answer if a check is due. Returns whether it has checked, in which case votes
+    /// may move now.
     pub(crate) fn check_nodes(&mut self, cx: &Context) -> bool {
         if !self.has_autopilot(cx) {
             return false;
@@ -132,7 +134,7 @@ impl Steering {
         let heard = |key: &NodeKey| raft.follower(*key).is_some_and(|f| f.is_heard);
         let answering = configuration.voters.keys().filter(|key| heard(key)).count();
         let voters = &configuration.voters;
-        // A cluster that is to grow has fewer voters than the target's majority yet.
+        // A cluster that is still growing may have fewer voters than a majority of the target.
         if answering < plan.floor().min(voters.len() / 2 + 1) {
             return None;
         }

@@ -29,7 +29,7 @@ pub(super) struct Membership {
     answered: std::collections::VecDeque<(ClientId, RequestNumber)>,
     /// The node has been a member while this process ran, or was when it began.
     was_member: bool,
-    /// It had a vote in the last committed configuration that it was a member of.
+    /// Whether this node had a vote in the last committed configuration that included it.
     pub(super) was_voter: bool,
 }
 

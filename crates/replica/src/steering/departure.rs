@@ -1,8 +1,8 @@
 //! Passes a node's vote on before it stops, in a cluster that grows and in a pair.
 //!
-//! It does so if a learner can take the vote, or if the other voters could not decide without it. Of two nodes that are
-//! left, only one then votes. Machines of `mqraft` that stop within seconds of each other keep their votes, since the
-//! last one is about to stop too. Nodes of `elect` without `replicas` always give their votes up.
+//! A node passes its vote on if a learner can take it, or if the other voters could not decide without it. Of two nodes
+//! that are left, only one then votes. Machines of `mqraft` that stop within seconds of each other keep their votes,
+//! since the last one is about to stop too. Nodes of `elect` without `replicas` always give their votes up.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -123,6 +123,7 @@ impl Steering {
             }
             return VotePassing::waiting_if(waits);
         }
+        // The request gets the full timeout, since a former leader has spent time on finding its successor.
         self.departures.own = Some(Departure {
             since: cx.now,
             leads: false,
@@ -286,7 +287,7 @@ impl Steering {
         let size = configuration.voters.len();
         let mut next = votes.next(size);
         if 2 * next.iter().filter(|key| is_there(key)).count() <= next.len() {
-            // A replica that is only cut off can form a majority with this one, once that is back with its disk.
+            // A replica that is only cut off can form a majority with this node, once this node is back with its disk.
             let may_return = |key| {
                 !is_there(&key)
                     && !stops(&key)
@@ -355,7 +356,8 @@ impl Steering {
             || stopped_at.is_some_and(|at| cx.now.since(at) < TOGETHER)
     }
 
-    /// Whether [`Steering::on_system_stopping`] would change how this node passes its vote on.
+    /// Whether [`Steering::on_system_stopping`] would change how this node passes its vote on. In a cluster that grows,
+    /// an ordinary stop may leave fewer voters, for example if one is already offline.
     pub(crate) fn heeds_system_state(&self, cx: &Context) -> bool {
         let voters = cx.voters();
         let misses_voter = voters.iter().any(|(key, name)| !cx.reaches(*key, name));

@@ -171,7 +171,7 @@ impl Steering {
         let votes = Votes {
             spares: self.rank_learners(cx, configuration, spares.clone(), &leave),
             stay,
-            // A former self never comes back, so it does not make the number odd.
+            // The id of a lost data directory never returns, so it must not be kept to make the number odd.
             leave: leave.into_iter().filter(|key| !is_replaced(*key)).collect(),
         };
         let here: Vec<NodeKey> = votes.stay.iter().chain(&votes.spares).copied().collect();
@@ -267,7 +267,8 @@ impl Steering {
         (metric.is_none(), metric, cx.display_name(key))
     }
 
-    /// Whether each voter that stops gives up its vote. With `replicas`, two voters would shrink to one.
+    /// Whether each voter that stops gives up its vote. This is off with `replicas`, where two voters would shrink to
+    /// one.
     pub(super) fn shrinks_with_nodes(&self, cx: &Context) -> bool {
         cx.mode.is_elect() && !self.has_replicas
     }

@@ -275,7 +275,7 @@ impl Steering {
         nodes
     }
 
-    /// Nodes without a metric count only if any node would do.
+    /// Returns the best nodes that are not members. Nodes without a metric count only if `needs_any` is set.
     fn best_outsiders<'a>(
         &self,
         cx: &'a Context,
@@ -324,7 +324,7 @@ impl Steering {
         facts: Facts,
         plan: HandOver,
     ) -> Option<(NodeKey, Time)> {
-        // No older build follows clear changes.
+        // No older build follows clear changes, so a program that does is assumed to have none among its nodes.
         let may_be_older = self.hand_over.predecessor.is_some() && self.hand_over.history.is_none();
         if !self.own_rank(cx).is_set() && may_be_older {
             return None;

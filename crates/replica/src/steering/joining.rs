@@ -122,7 +122,7 @@ pub(super) fn wants_to_join(cx: &Context, facts: Facts) -> bool {
     let raft = cx.raft.as_ref();
     let is_outside = raft.is_some_and(|raft| !raft.configuration().is_member(me));
     let is_wanted = || (cx.lobby.is_auto() && cx.grows()) || facts.replaces_peer;
-    // By an outdated list of members, all nodes of a crowd would find room.
+    // With an outdated list of members, every node of a large site would see a free place.
     let waits = cx.presence.rush.has_begun() && raft.is_some_and(Raft::is_behind);
     is_outside && !waits && is_wanted() && cx.phase == Phase::Running
 }

@@ -1,4 +1,4 @@
-//! Votes follow the metric, in a cluster whose votes follow the nodes (`growth.rs`).
+//! Moves votes to the nodes with the best metrics, in a cluster that chooses its own voters (`growth.rs`).
 //!
 //! ```text
 //! outside ── asks to join ──► learner ── takes the worst voter's vote ──► voter ── transfer ──► leader
@@ -186,8 +186,8 @@ impl Steering {
         self.least_useful(cx, learners.filter(|key| !configuration.is_witness(*key)))
     }
 
-    /// Whether this node, which is no member any more, only made room for a better one. An operator's removal of a
-    /// learner leaves a free place.
+    /// Whether this node was removed only to make room in the list of learners. After an operator's removal, the list
+    /// has a free place.
     pub(super) fn was_displaced(&self, cx: &Context, configuration: &Configuration) -> bool {
         let was_forgotten = cx.mode.is_elect() && configuration.learners.len() >= MAX_GONE;
         was_forgotten || cx.grows() && !self.membership.was_voter && is_full(configuration)

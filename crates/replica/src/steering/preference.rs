@@ -7,8 +7,8 @@
 //! A node that *lacks work*, because another offers all of its work and more, publishes a reserved metric too. Each node
 //! judges only itself, so all nodes rank by the same numbers, and the lead cannot bounce between two of them.
 //!
-//! Each kind hands over at once if it leads (`hand_over.rs`). It never refuses to lead, since its vote may be needed
-//! and no other node may be better off.
+//! Any of these nodes hands over at once if it leads (`hand_over.rs`). None refuses to lead, since its vote may be
+//! needed and no other node may be better off.
 
 use std::time::Duration;
 
@@ -138,7 +138,8 @@ impl Steering {
         }
         let preference = &self.preference;
         let is_due = |since| preference.lacks_work || !cx.leads() || cx.now >= since + START_GRACE;
-        // A voter from before interests would take the reserved metric for an ordinary one.
+        // `prefers_workers` is false while a voter predates interests, as that would mistake the reserved metric for an
+        // ordinary one.
         let lacks_work = preference.prefers_workers
             && preference
                 .outdone_by

@@ -5,7 +5,7 @@ use crate::presence::ActiveNode;
 use crate::steering::Steering;
 
 impl Steering {
-    /// Tells Raft how many online voters have a better metric, if that may have changed.
+    /// Returns the input that tells Raft how many online voters have a better metric, if that may have changed.
     pub(crate) fn rank_input(&self, cx: &mut Context) -> Option<raft::Input> {
         if !std::mem::take(&mut cx.outdated.rank) {
             return None;

@@ -129,7 +129,8 @@ impl Steering {
         raft::Input::Transfer { to, patience }
     }
 
-    /// Raft has had that input. Unless it has refused it, the program must stop its work.
+    /// Reports the start of a transfer after Raft was stepped, and asks the program to stop its work. Does nothing if
+    /// Raft has refused the transfer.
     pub(crate) fn on_transfer_begun(
         &mut self,
         cx: &mut Context,

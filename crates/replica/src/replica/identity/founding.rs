@@ -1,5 +1,5 @@
-//! Before a node founds a cluster by itself (`--auto`), it reads the broker for signs of a
-//! cluster that is there, or was. `formation/auto.rs` draws the conclusions.
+//! Collects evidence of an existing or former cluster from the broker, before a node creates one by itself (`--auto`).
+//! `formation/auto.rs` evaluates the evidence.
 
 use bytes::Bytes;
 use protocol::channel::frame::FrameError;
@@ -15,6 +15,8 @@ use crate::presence::OBSERVER;
 use crate::replica::Replica;
 
 impl Replica {
+    /// Returns the state that the next node in this process inherits.
+    ///
     /// Call this after [`Event::Retired`](crate::Event::Retired), with the name that the event carries.
     pub fn bequest(&self, successor: &Name) -> Bequest {
         let known = match self.cx.mode.is_elect() {
@@ -44,14 +46,14 @@ impl Replica {
         }
     }
 
-    /// This node is about to publish its birth, which a broker returns.
+    /// Makes the formation wait until a broker has returned the status that this node is about to publish.
     pub(crate) fn await_own_status(&mut self) {
         if self.cx.live.has_broker() {
             self.cx.lobby.await_own_status(self.cx.now);
         }
     }
 
-    /// A frame that was refused may still tell that others are there.
+    /// Records a rejected frame as evidence that other nodes exist.
     pub(crate) fn note_signs(&mut self, topic: &Topic, payload: &Bytes, refused: Option<&Refused>) {
         if !self.cx.lobby.is_auto() || self.cx.endpoint.has_joined() {
             return;
@@ -70,8 +72,8 @@ impl Replica {
         }
     }
 
-    /// A broker refused a message. A node that may found tries its status again, since an access list can be mended
-    /// while sessions go on.
+    /// Handles a message that a broker has refused. A node that may create a cluster publishes its status again,
+    /// because an access list can be corrected without a reconnect.
     pub(crate) fn on_forbidden(&mut self, link: Link, topic: String) {
         if topic != self.cx.endpoint.topics.status(&self.cx.endpoint.name) {
             return;

@@ -1,4 +1,4 @@
-//! Hellos: what a node says of itself in the lobby, and what follows from those of others.
+//! Sends and handles hellos, the lobby messages in which nodes describe their state and their cluster.
 
 use protocol::channel::keys::Incarnation;
 use protocol::name::Name;
@@ -8,7 +8,7 @@ use raft::{NodeKey, Time};
 use crate::replica::Replica;
 
 impl Replica {
-    /// Says how this node stands to the process with this name and key.
+    /// Sends a hello to the process with this name and id. If `question` is set, the hello asks for one in return.
     pub(crate) fn send_hello(&mut self, name: &Name, key: NodeKey, question: bool) {
         let hello = self.hello(name, key, question);
         self.cx.endpoint.send_in_lobby(name, &Body::Hello(hello));
@@ -52,7 +52,7 @@ impl Replica {
         let asked_at = pair.and_then(|pair| pair.asked_at).map(Time);
         let is_formed = matches!(hello.holds, Holds::Formed(_));
         let is_client = hello.voters.is_empty() && hello.expect.is_none() && !hello.auto;
-        // New clients are to find the cluster that goes on.
+        // Stay hidden from new clients if another cluster has precedence, so that they find that one.
         let is_hidden = !is_formed && self.split_brain.senior().is_some();
         let wants_answer = hello.question
             && (self.cx.endpoint.has_joined() || is_client)

@@ -1,5 +1,7 @@
-//! Whether a node's name is free. A starting node sends a probe, a node that has the name answers, and of two
-//! that start at once one stays. The probe that comes back also measures the round trip to the broker.
+//! Checks that a node's name is free.
+//!
+//! A starting node sends a probe to its own name, and any node that already has the name answers. If two start at once,
+//! only one stays. The broker also returns the probe to its sender, which measures the round trip.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -15,14 +17,14 @@ use crate::context::Phase;
 use crate::interface::StopReason;
 use crate::replica::Replica;
 
-/// How long a starting node waits for an answer of another node of its name, at least.
+/// The minimum time that a starting node waits for an answer from another node with its name.
 const PROBE_TIME: Duration = Duration::from_millis(100);
 
 /// How long a starting node waits if not even its own probe comes back.
 pub(crate) const PROBE_GIVEN_UP: Duration = Duration::from_secs(2);
 
-/// How often a node that may lead measures the round trip, unless so many election timeouts are longer:
-/// those are long where messages are to be rare.
+/// How often a node that may lead measures the round trip. The interval is at least [`MEASURE_TIMEOUTS`] election
+/// timeouts, because users set long timeouts to keep traffic low.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(10);
 const MEASURE_TIMEOUTS: u32 = 30;
 
@@ -43,18 +45,18 @@ pub(crate) struct NameProbe {
     probe_at: Time,
     /// When the last probe was sent.
     probed_at: Time,
-    /// The last measurement, until consensus has been told.
+    /// The last measurement, until it has been passed to Raft.
     round_trip: Option<Duration>,
     /// Until when another process of our name may answer the probe of a new session.
     reprobing: Option<Time>,
-    /// After a time without any broker: until when a process that asks for our name may have been there first.
+    /// Set after a time without any broker. Until then, a process that probes for this name may have had it first.
     yields_until: Option<Time>,
 }
 
 struct Probe {
     frame: Bytes,
     sent_at: Time,
-    /// The last heartbeat before it.
+    /// The last heartbeat that was sent before this probe.
     heartbeat: Option<Time>,
 }
 
@@ -131,7 +133,7 @@ impl Replica {
         }
     }
 
-    /// Ranks are to be further apart than it takes to hear of each other, as it is now.
+    /// Sends a probe if one is due. Raft needs a current round trip to keep the campaigns of different ranks apart.
     pub(crate) fn measure(&mut self) {
         if self.probe_deadline().is_some_and(|at| self.cx.now >= at) {
             self.probe();
@@ -148,8 +150,8 @@ impl Replica {
         }
     }
 
-    /// The quickest broker may be gone: what was measured says nothing of those that are left, and what
-    /// is under way may never come back.
+    /// Measures again after a broker was lost. It may have been the fastest one, so the last result no longer applies,
+    /// and pending probes may never return.
     pub(crate) fn measure_anew(&mut self) {
         self.name_probe.probes.clear();
         self.name_probe.probe_at = self.cx.now;
@@ -182,10 +184,11 @@ impl Replica {
         }
     }
 
-    /// If this frame is one of our probes, it has made a round trip to the quickest broker. The first copy tells; a
-    /// broker may bring it back as often as it likes.
+    /// Records the round trip if this frame is one of this node's probes. Only the first copy counts, which comes from
+    /// the fastest broker. A broker may deliver any number of copies.
     ///
-    /// A direct path counts only while no broker is there: the tiebreaker and some nodes may be as far as the broker.
+    /// A direct path counts only while no broker is connected, because the tiebreaker and some nodes may be as far away
+    /// as the broker.
     pub(crate) fn time_probe(&mut self, frame: &Bytes, over: Link) {
         if over.is_direct() && self.cx.live.has_broker() {
             return;
@@ -222,7 +225,8 @@ impl Replica {
         }
     }
 
-    /// The lower bound of the round trip while the first probe is under way. Bounded, since a broker may not return it.
+    /// Returns a lower bound on the round trip while the first probe is pending. The value is capped, since a broker
+    /// may never return the probe.
     pub(crate) fn unanswered_probe(&self) -> Duration {
         let first = self
             .name_probe
@@ -246,7 +250,7 @@ impl Replica {
         }
     }
 
-    /// Tells consensus what was measured last.
+    /// Passes the last measured round trip to Raft.
     pub(crate) fn announce_round_trip(&mut self) {
         if self.cx.raft.is_some()
             && let Some(round_trip) = self.name_probe.round_trip.take()
@@ -255,7 +259,7 @@ impl Replica {
         }
     }
 
-    /// Where the log ends, if this process has never known a leader: then nothing runs that its end would interrupt.
+    /// Returns the last log index if this process has never known a leader. Stopping such a process interrupts no work.
     fn idle_at(&self) -> Option<Index> {
         let last = match (&self.cx.raft, self.cx.consensus.durable.as_ref()) {
             (Some(raft), _) => raft.last_index(),
@@ -264,7 +268,8 @@ impl Replica {
         (!self.duplicates.has_known_leader()).then_some(last)
     }
 
-    /// Settles it if one of two processes with one node id is an old copy of the other, and waits for a leader.
+    /// Resolves a conflict between two processes with one node id, if one has an outdated copy of the other's log and
+    /// has never known a leader. That one stops. Returns whether the message was handled in this way.
     fn outgrows_copy(&mut self, copy: Incarnation, occupied: Occupied) -> bool {
         if let Some(committed) = occupied.outgrown_at {
             if self.idle_at().is_some_and(|last| last < committed) {
@@ -355,7 +360,7 @@ mod tests {
         said(node.step(inputs.collect::<Vec<_>>(), idle_at(now)))
     }
 
-    /// The messages to the name that both nodes have.
+    /// Returns the messages that are addressed to the name which both nodes share.
     fn said(effects: Vec<Effect>) -> Vec<Publish> {
         let publishes = effects.into_iter().filter_map(|effect| match effect {
             Effect::Publish(publish) => Some(publish),

@@ -1,6 +1,6 @@
-//! The keys that were changed since the watches were last looked at, and how much of the history has turned over.
+//! Tracks the keys that have changed since the watches were last served, and how much of the history was replaced.
 //!
-//! They are noted as they are applied: one step may apply more than the history keeps.
+//! Changes are recorded as they are applied, because one step may apply more than the history keeps.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -10,22 +10,22 @@ use protocol::state::history::cost;
 use protocol::state::store::Store;
 use raft::Time;
 
-/// Clients are told how far there is nothing for them whenever this part of the history has been replaced: the
-/// next node that leads must still keep what follows the place that they know.
+/// Idle clients get their current position whenever one in this many parts of the history has been replaced. The next
+/// leader must still have the changes after the position that they know.
 const PART: usize = 3;
 
-/// But not more often than this: where the history turns over within a second, the place that a client knows
-/// is gone before it finds the next leader.
+/// The shortest time between two such updates. If the history is replaced faster, a client's position is gone anyway
+/// before it finds the next leader.
 const PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
 pub(super) struct Changes {
-    /// The revision up to which they were noted; `None` while there are no watches.
+    /// The revision up to which changes are recorded. `None` while there are no watches.
     noted: Option<u64>,
     keys: BTreeSet<Bytes>,
-    /// Some are no longer kept: any key may have changed.
+    /// Some changes have already left the history, so any key may have changed.
     is_any_key: bool,
-    /// How many there were since clients were told their places, and how large they were.
+    /// The number and the size of the changes since clients last got their positions.
     count: usize,
     bytes: usize,
     told_at: Time,
@@ -38,7 +38,7 @@ pub(super) enum Changed {
 }
 
 impl Changes {
-    /// Notes what was applied since the last time.
+    /// Records the changes that were applied since the last call.
     pub(super) fn note(&mut self, store: &Store) {
         let revision = store.revision();
         let Some(before) = self.noted.filter(|before| *before != revision) else {
@@ -68,12 +68,12 @@ impl Changes {
         }
     }
 
-    /// There are no watches any more.
+    /// Stops recording, because no watches are left.
     pub(super) fn stop(&mut self) {
         *self = Changes::default();
     }
 
-    /// When clients are next to be told how far there is nothing for them, if so much has changed that they are.
+    /// Returns when to send idle clients their positions, if enough has changed to need that.
     pub(super) fn places_due_at(&self, store: &Store) -> Option<Time> {
         let bounds = store.bounds();
         let is_much =

@@ -1,4 +1,4 @@
-//! The watchers of each key: found by the key that has changed, without a look at all watchers.
+//! An index that finds the watchers of a changed key without scanning all watchers.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +9,7 @@ use protocol::state::KeyRange;
 pub(super) struct Interest<W> {
     keys: BTreeMap<Bytes, BTreeSet<W>>,
     prefixes: BTreeMap<Bytes, BTreeSet<W>>,
-    /// How many different prefixes have which length.
+    /// The number of distinct prefixes of each length.
     lengths: BTreeMap<usize, usize>,
     intervals: BTreeMap<KeyRange, BTreeSet<W>>,
 }
@@ -89,7 +89,7 @@ impl<W: Clone + Ord> Interest<W> {
     }
 }
 
-/// Whether the watcher was the last of what it watched.
+/// Removes a watcher, and returns whether it was the last one of `watched`.
 fn take_out<K: Ord, W: Ord>(all: &mut BTreeMap<K, BTreeSet<W>>, watched: &K, watcher: &W) -> bool {
     let Some(of_it) = all.get_mut(watched) else {
         return false;

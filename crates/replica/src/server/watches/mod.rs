@@ -33,28 +33,28 @@ use changes::{Changed, Changes};
 use interest::Interest;
 use stream::Stream;
 
-/// How many may wait at once.
+/// The most watches that a node serves at once.
 const MAX_WATCHES: usize = 16_384;
 
-/// How many ranges of one client a node knows: twice what a client asks for, since it may learn late of
-/// those that have ended.
+/// The most watches of one client. This is twice the client's own limit, since the node may learn late that a watch has
+/// ended.
 const MAX_WATCHES_OF_ONE: usize = 2 * crate::client::watches::MAX_RANGES;
 
-/// How long a question may wait.
+/// The longest time that a client's watch is kept without a new request.
 const MAX_HOLD: Duration = Duration::from_secs(60);
 
-/// How long a caller of our own waits before it is told that nothing has changed.
+/// How long a local caller waits before it gets an empty batch.
 const LOCAL_HOLD: Duration = Duration::from_secs(30);
 
-/// How many pieces go out to clients at once, and how long the others wait then.
+/// The most pieces that are sent in one portion, and the pause before the next portion.
 const PORTION: usize = 128;
 const PAUSE: Duration = Duration::from_millis(4);
 
-/// How many changes one step copies for callers of our own, but for those of the last caller.
+/// The most changes that one step copies for local callers. The last caller's batch may exceed it.
 const COPIED: usize = 16_384;
 
-/// A client that was told its place unasked asks again so much later, at the latest. One of an older build does
-/// not confirm it, and is to ask before its question is forgotten.
+/// A client repeats its request at most this long after an unsolicited position update. An older build does not
+/// acknowledge the update, so its watch must last until then.
 const ASKS_AGAIN: Duration = Duration::from_secs(21);
 
 /// All watches.
@@ -62,14 +62,14 @@ const ASKS_AGAIN: Duration = Duration::from_secs(21);
 pub(crate) struct Watches {
     waiting: BTreeMap<Watcher, Waiting>,
     interest: Interest<Watcher>,
-    /// The watchers for which the state has to be read.
+    /// The local and the remote watchers that are queued to be served.
     callers: VecDeque<Watcher>,
     clients: VecDeque<Watcher>,
-    /// The watchers that are to be told their places, when no change waits to be sent.
+    /// The watchers that get a position update once no change is waiting to be sent.
     places: VecDeque<Watcher>,
     /// Clients are not served before this.
     paused_until: Time,
-    /// When a watch is to be looked at though nothing has changed.
+    /// The times at which watches are served even if nothing has changed.
     timers: BTreeSet<(Time, Watcher)>,
     changes: Changes,
     /// The revision up to which changes were matched with the watches.
@@ -84,14 +84,14 @@ enum Watcher {
 
 struct Waiting {
     range: KeyRange,
-    /// How far there was nothing more for it.
+    /// The position from which the next changes are read.
     cursor: Cursor,
     /// The watch has missed none of the changes that were last matched with the watches.
     is_caught_up: bool,
-    /// A client is to be told how far that is.
+    /// The client gets its position even if there are no changes for it.
     tells_place: bool,
     until: Time,
-    /// The pieces on their way to the client; `None` for a caller of our own.
+    /// The pieces in flight to the client. `None` for a local caller.
     stream: Option<Stream>,
     is_queued: bool,
     wakes_at: Option<Time>,
@@ -151,7 +151,7 @@ impl Watches {
         let Some(waiting) = self.waiting.get_mut(watcher) else {
             return;
         };
-        // Other changes may have taken its old place out of the history.
+        // Unrelated changes may have pushed its old position out of the history.
         waiting.cursor = waiting.place(self.seen);
         waiting.is_caught_up = false;
         if !std::mem::replace(&mut waiting.is_queued, true) {
@@ -163,7 +163,7 @@ impl Watches {
         }
     }
 
-    /// Has a watcher served by this time at the latest.
+    /// Schedules a watcher to be served no later than `at`.
     fn wake_at(&mut self, watcher: &Watcher, at: Time) {
         let Some(waiting) = self.waiting.get_mut(watcher) else {
             return;
@@ -207,8 +207,8 @@ impl Watches {
         }
     }
 
-    /// Clients that wait learn how far there was nothing for them: another node that leads may no longer keep what
-    /// follows the place that they know.
+    /// Queues a position update for each idle client. The next leader may no longer have the changes after the position
+    /// that the client knows.
     fn tell_places(&mut self, now: Time) {
         if self.places.is_empty() {
             let told = self.waiting.iter();
@@ -217,7 +217,7 @@ impl Watches {
         }
     }
 
-    /// The next client that is to be looked at. Changes go first: thousands of places would hold them up.
+    /// Returns the next client to serve. Changes go first, because thousands of position updates would delay them.
     fn next_client(&mut self, now: Time) -> Option<Watcher> {
         loop {
             if let Some(watcher) = self.next(|watches| &mut watches.clients) {
@@ -233,7 +233,7 @@ impl Watches {
         }
     }
 
-    /// The next that is to be looked at.
+    /// Returns the next watcher to serve from a queue.
     fn next(&mut self, queue: impl Fn(&mut Watches) -> &mut VecDeque<Watcher>) -> Option<Watcher> {
         loop {
             let watcher = queue(self).pop_front()?;
@@ -252,7 +252,7 @@ impl Waiting {
         pushes && self.is_caught_up && now + ASKS_AGAIN < self.until
     }
 
-    /// Where it goes on, if changes up to `seen` were matched with the watches.
+    /// Returns the position to continue from, given that the changes up to `seen` were matched with the watches.
     fn place(&self, seen: Option<u64>) -> Cursor {
         let matched = seen.filter(|_| self.is_caught_up);
         let behind = matched.map(|seen| Cursor::from(seen + 1));
@@ -273,7 +273,7 @@ pub(crate) struct WatchServer<'a> {
 }
 
 impl WatchServer<'_> {
-    /// A caller of our own asks.
+    /// Starts a watch for a local caller.
     pub(crate) fn watch(&mut self, token: Token, range: KeyRange, from: Cursor) {
         let watched = match () {
             () if self.witness => Watched::Unavailable,
@@ -290,7 +290,7 @@ impl WatchServer<'_> {
         self.watches.remove(&Watcher::Local(token));
     }
 
-    /// A client asks, or says how far it is.
+    /// Handles a client's request to start, renew or end a watch, or its acknowledgement.
     pub(crate) fn on_watch(&mut self, client: &Name, request: WatchRequest) {
         let watcher = Watcher::Remote(client.clone(), request.id);
         if request.hold_ms == 0 {
@@ -315,7 +315,7 @@ impl WatchServer<'_> {
             self.forget_what_is_followed(client, &request);
         }
         let mut place = self.place_of(&watcher, &request);
-        // Where there is nothing yet, it learns at least that it is being waited for.
+        // If there are no changes yet, an empty reply tells the client that its watch was accepted.
         let quiet = self.store.changes(&request.range, place);
         if let Watched::Events { events, next } = &quiet
             && events.is_empty()
@@ -327,8 +327,8 @@ impl WatchServer<'_> {
         self.wait_for(watcher, request.range, place, until, Some(stream));
     }
 
-    /// Where a client goes on that asks again: the place that it names may no longer be kept, because of changes
-    /// that do not concern it.
+    /// Returns the position to continue from when a client repeats its request. Unrelated changes may have pushed the
+    /// requested position out of the history.
     fn place_of(&self, watcher: &Watcher, request: &WatchRequest) -> Cursor {
         let known = self.watches.waiting.get(watcher);
         let known = known.filter(|waiting| waiting.range == request.range);
@@ -359,14 +359,15 @@ impl WatchServer<'_> {
         if !is_full || waiting.contains_key(watcher) {
             return None;
         }
-        // An older build does not know the words.
+        // An older build cannot decode `Watched::Refused`.
         Some(match request.room {
             Some(_) => full(),
             None => Watched::Unavailable,
         })
     }
 
-    /// A client of an older build asks under a new mark for what follows an answer, and so confirms it.
+    /// Removes the watches that this request continues. An older client acknowledges a reply by requesting the next
+    /// changes under a new id.
     fn forget_what_is_followed(&mut self, client: &Name, request: &WatchRequest) {
         let of_it = Watcher::Remote(client.clone(), 0)..=Watcher::Remote(client.clone(), u64::MAX);
         let is_followed = |waiting: &Waiting| {
@@ -402,7 +403,7 @@ impl WatchServer<'_> {
         self.watches.add(watcher, waiting);
     }
 
-    /// Tells callers and clients the changes that they watch for.
+    /// Sends local callers and remote clients the changes that they watch.
     pub(crate) fn serve(&mut self) {
         if self.watches.waiting.is_empty() {
             // Watches that ended in the step in which they were woken still stand in the queues.
@@ -437,7 +438,7 @@ impl WatchServer<'_> {
         self.watches.paused_until = self.now + PAUSE;
     }
 
-    /// Tells a caller what has changed, or lets it wait; how many changes.
+    /// Gives a local caller its changes, or keeps it waiting. Returns the number of changes.
     fn serve_caller(&mut self, watcher: Watcher) -> usize {
         let (Watcher::Local(token), Some(waiting)) =
             (&watcher, self.watches.waiting.get_mut(&watcher))
@@ -465,7 +466,7 @@ impl WatchServer<'_> {
         copied
     }
 
-    /// Sends a client what it has room for; how many pieces.
+    /// Sends a client as many pieces as it has room for, and returns their number.
     fn serve_client(&mut self, watcher: &Watcher) -> usize {
         let now = self.now;
         let Some(waiting) = self.watches.waiting.get_mut(watcher) else {

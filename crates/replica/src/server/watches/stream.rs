@@ -1,4 +1,4 @@
-//! The pieces of one range that were sent to one client, and its confirmations.
+//! Tracks the pieces of one range that were sent to one client, and its acknowledgements.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -7,19 +7,19 @@ use protocol::state::Cursor;
 use protocol::wire::WatchRequest;
 use raft::Time;
 
-/// How many pieces may be on their way.
+/// The most pieces in flight.
 const MAX_PIECES: usize = 256;
 
-/// After so many pieces that were not confirmed, changes are gathered for a moment.
+/// With this many pieces unacknowledged, further changes are batched.
 const BURST: usize = 16;
 
-/// How long that is.
+/// How long changes are batched then.
 const GATHER: Duration = Duration::from_millis(5);
 
-/// After how long without a receipt the pieces are sent again; doubled each time.
+/// How long to wait for an acknowledgement before pieces are sent again. The time doubles with each attempt.
 const AGAIN: Duration = Duration::from_millis(400);
 
-/// How often that is doubled.
+/// The most times that the wait doubles.
 const MAX_DOUBLED: u32 = 3;
 
 /// How often an answer is sent to a client of an older build, which confirms nothing.
@@ -27,22 +27,21 @@ const SENT_TO_OLDER: u32 = 4;
 
 /// The pieces on their way to one client.
 pub(super) struct Stream {
-    /// Up to here all has arrived.
+    /// The client has acknowledged everything before this position.
     confirmed: Cursor,
     /// Where the next piece begins.
     next: Cursor,
     in_flight: VecDeque<Piece>,
-    /// The place from which unconfirmed pieces are read again. Before it there was nothing for the
-    /// client.
+    /// The position from which unacknowledged pieces are read again. No earlier change is pending for the client.
     read_again: Cursor,
     bytes: usize,
-    /// How many bytes may be on their way; `None`: one piece at a time.
+    /// The most bytes in flight. `None` allows one piece at a time.
     room: Option<usize>,
-    /// The client was told that its place is no longer kept: nothing follows until it says where it is now.
+    /// The client's position has left the history. Nothing more is sent until the client reports a new one.
     is_lost: bool,
     sent_at: Time,
     again_at: Option<Time>,
-    /// How often in a row nothing was confirmed in time.
+    /// The number of consecutive timeouts.
     times: u32,
 }
 
@@ -75,7 +74,8 @@ impl Stream {
         self.next
     }
 
-    /// The place to read from for a client that has all before `from`, and not all that was sent.
+    /// Returns the position to read from for a client that has everything before `from`, but lacks some of the pieces
+    /// that were sent.
     pub(super) fn read_again(&self, from: Cursor) -> Cursor {
         match from >= self.confirmed {
             true => from.max(self.read_again),
@@ -87,12 +87,13 @@ impl Stream {
         self.room.is_some()
     }
 
-    /// Whether this is a question for what follows the one piece that was sent.
+    /// Whether a request for `from` continues after the one piece that was sent to an older client.
     pub(super) fn is_followed_by(&self, from: Cursor) -> bool {
         !self.pushes() && !self.in_flight.is_empty() && self.next == from
     }
 
-    /// Whether another piece may go now, and if not, when it may without a word of the client.
+    /// Checks whether another piece may be sent now. The error holds the time at which it may, or `None` if that needs
+    /// an acknowledgement.
     pub(super) fn is_open(&self, now: Time) -> Result<(), Option<Time>> {
         let room = self.room.unwrap_or(1);
         if self.is_lost || self.bytes >= room || self.in_flight.len() >= MAX_PIECES {
@@ -105,7 +106,7 @@ impl Stream {
         }
     }
 
-    /// A piece of so many bytes was sent that was read from `start` on and ends before `next`.
+    /// Records a piece of size `bytes` that covers the changes from `start` up to, but excluding, `next`.
     pub(super) fn sent(&mut self, start: Cursor, next: Cursor, bytes: usize, now: Time) {
         let bytes = bytes.max(1);
         if self.in_flight.is_empty() {
@@ -118,16 +119,16 @@ impl Stream {
         self.again_at.get_or_insert(now + AGAIN);
     }
 
-    /// The client was told that changes before `oldest` are no longer kept.
+    /// Records the reply that the changes before `oldest` have left the history.
     pub(super) fn lost(&mut self, start: Cursor, oldest: Cursor, now: Time) {
         self.sent(start, oldest, 1, now);
         self.is_lost = true;
     }
 
-    /// All before `from` has arrived, and there is room for so many bytes.
+    /// Records that the client has everything before `from`, and can take `room` bytes.
     pub(super) fn confirm(&mut self, from: Cursor, room: Option<u32>, now: Time) {
         if from < self.confirmed {
-            return; // An older receipt, overtaken.
+            return; // A newer acknowledgement has overtaken this one.
         }
         self.room = room.map(|room| room as usize);
         let progressed = from > self.confirmed;
@@ -152,7 +153,7 @@ impl Stream {
         self.again_at
     }
 
-    /// Nothing was confirmed in time: from where on to send again, unless that was tried often enough.
+    /// Handles a timeout. Returns the position to resend from, or `None` if there have been enough attempts.
     pub(super) fn go_back(&mut self, now: Time) -> Option<Cursor> {
         self.times += 1;
         if !self.pushes() && self.times >= SENT_TO_OLDER {
