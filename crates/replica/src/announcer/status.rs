@@ -90,20 +90,25 @@ impl Announcer {
         let Some(published) = &self.status.published else {
             return true;
         };
-        let (mut term, mut role) = (condition.term, condition.role);
+        let Condition {
+            role,
+            term,
+            metric,
+            tags,
+            interest,
+            work,
+            is_ephemeral,
+        } = condition;
         // Every node receives every status, so an election must not make a thousand observers publish at once.
-        if !cx.is_voter(cx.endpoint.key) {
-            term = published.term;
-        }
-        if self.status.role_at > Some(cx.now) && !cx.is_member(cx.endpoint.key) {
-            role = published.role;
-        }
-        *published
-            != Condition {
-                term,
-                role,
-                ..condition.clone()
-            }
+        let is_term_new = *term != published.term && cx.is_voter(cx.endpoint.key);
+        let is_role_delayed = self.status.role_at > Some(cx.now) && !cx.is_member(cx.endpoint.key);
+        is_term_new
+            || *role != published.role && !is_role_delayed
+            || *metric != published.metric
+            || *tags != published.tags
+            || *interest != published.interest
+            || *work != published.work
+            || *is_ephemeral != published.is_ephemeral
     }
 
     /// Another MQTT client has replaced the status. It is published again, with a longer pause each time.
