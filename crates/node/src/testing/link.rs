@@ -20,8 +20,8 @@ const SHORTEST_SIMULATED: Duration = Duration::from_millis(2);
 
 /// The network path between one machine and the broker. [`TestCluster::link`](super::TestCluster::link) returns it.
 ///
-/// A link carries all of the machine's connections, including those of its consumers, and keeps its settings when the
-/// node restarts.
+/// A link carries all connections of the machine's node, including those of its consumers, and those to [`Link::url`].
+/// It keeps its settings when the node restarts.
 #[derive(Clone, Debug)]
 pub struct Link {
     url: String,
@@ -52,6 +52,9 @@ impl Link {
     /// Delays all bytes by half of `round_trip` in each direction.
     ///
     /// The default is no delay, or a round trip of 2 ms on the paused clock, which is also the minimum there.
+    ///
+    /// A node decides whether its broker is distant when it connects. To test a distant broker, set this before the
+    /// node starts. Setting it later tests a link that suddenly slows down.
     pub fn set_round_trip(&self, round_trip: Duration) {
         self.state.send_modify(|it| it.round_trip = round_trip);
     }

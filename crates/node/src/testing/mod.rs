@@ -34,10 +34,15 @@
 //!
 //! - Only this library's nodes and clients can reach the broker, and they can reach no other.
 //! - Pause the clock before you start the cluster.
-//! - Use the nodes' handles on the test's thread only. Other threads, including those of `spawn_blocking`, see the real
-//!   clock, so `is_leader` is false there and a request can hang.
+//! - Use the nodes' handles and the cluster's URLs on the test's thread only. Other threads see the real clock and the
+//!   real network, so `is_leader` is false there and a request can hang.
+//! - tokio stops virtual time while any `spawn_blocking` call runs, so no timeout fires meanwhile.
 //! - Code that blocks the thread takes no virtual time, and neither do writes to the disk.
 //! - TLS, direct connections between nodes, and fence commands need real time.
+//!
+//! # The broker
+//!
+//! The broker's queues have no limit, unlike Mosquitto's. It does not queue messages that were published with QoS 0.
 //!
 //! # Real time
 //!
@@ -53,12 +58,12 @@ mod network;
 
 use std::fmt;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use mqtt::rt::{self, Simulation};
 use tempfile::TempDir;
-use tokio::task::JoinHandle;
+use tokio::task::{AbortHandle, JoinHandle};
 use tokio::time::Instant;
 
 use self::executor::{Executor, is_clock_paused};
@@ -96,7 +101,8 @@ type Configure = dyn Fn(&str, &str) -> Result<NodeBuilder> + Send + Sync;
 /// # Panics
 ///
 /// The methods fail the test instead of returning errors. They panic if a node's name is unknown, if a node cannot
-/// start, or if a wait takes longer than 30 seconds, or five minutes of virtual time.
+/// start, or if a wait takes longer than 30 seconds, or five minutes of virtual time. Twice the nodes'
+/// [failover time](NodeBuilder::failover) is added to that.
 pub struct TestCluster {
     // Fields are dropped in this order: the nodes must stop before their directories are removed.
     machines: Vec<Machine>,
@@ -128,6 +134,15 @@ struct Machine {
 struct Process {
     node: RaftNode,
     tasks: Option<Executor>,
+    /// The task of the last call of [`TestCluster::spawn`].
+    program: Mutex<Option<AbortHandle>>,
+}
+
+impl Process {
+    fn has_program_ended(&self) -> bool {
+        let program = self.program.lock().unwrap_or_else(PoisonError::into_inner);
+        program.as_ref().is_some_and(AbortHandle::is_finished)
+    }
 }
 
 impl TestCluster {
@@ -209,10 +224,7 @@ impl TestCluster {
     /// Returns a handle to the node with this name. Panics if the node is killed.
     #[track_caller]
     pub fn node(&self, name: &str) -> RaftNode {
-        match &self.machines[self.index(name)].process {
-            Some(process) => process.node.clone(),
-            None => panic!("node {name:?} was killed: restart it first"),
-        }
+        self.process(name).node.clone()
     }
 
     /// Returns handles to all nodes that are not killed, in the order in which they were added.
@@ -240,11 +252,15 @@ impl TestCluster {
             Instant::now(),
         );
         while !matches!(self.leader().await.get_str(&key).await, Ok(Some(_))) {
-            assert!(
-                started.elapsed() < self.deadline(),
-                "waited {:?} for the consumer {name:?}: {self:#?}",
-                self.deadline()
-            );
+            if self.is_overdue(started) {
+                let health = self.leader().await.health().await;
+                let consumers = health.iter().flat_map(|it| &it.consumers);
+                let names = Vec::from_iter(consumers.map(|it| &it.name));
+                let waited = started.elapsed();
+                panic!(
+                    "waited {waited:.0?} for the consumer {name:?}, and found {names:?}: {self:#?}"
+                );
+            }
             // Each read costs a round of messages, so a long wait asks less often.
             tokio::time::sleep(POLL_INTERVAL.max(started.elapsed() / 20)).await;
         }
@@ -261,6 +277,8 @@ impl TestCluster {
     }
 
     /// Returns the broker's URL, for your own MQTT clients. It stays the same when the broker restarts.
+    ///
+    /// No fault of a node's link hits these clients. For a client on a node's machine, use [`Link::url`].
     ///
     /// On virtual time its port is not a real one, so pass it only to this library, as in `Mqtt::new(url)?.messaging()`.
     pub fn url(&self) -> &str {
@@ -291,18 +309,24 @@ impl TestCluster {
 
     /// Runs your program in a node's process, so that it ends at once when the node is [killed](Self::kill).
     ///
-    /// As with [`tokio::spawn`], an error or a panic of the program fails the test only if you await the handle. On
-    /// virtual time, tasks that the program itself spawns outlive the kill.
+    /// As with [`tokio::spawn`], an error or a panic of the program fails the test only if you await the handle. After
+    /// a kill, the handle returns a cancelled [`JoinError`](tokio::task::JoinError).
+    ///
+    /// On virtual time, tasks that the program itself spawns outlive the kill, and the program's destructors run when
+    /// the test next waits. In real time, a kill waits for any blocking call of the program, which nothing can interrupt.
     #[track_caller]
     pub fn spawn<F>(&self, name: &str, program: F) -> JoinHandle<F::Output>
     where
         F: Future<Output: Send> + Send + 'static,
     {
-        let process = self.machines[self.index(name)].process.as_ref();
-        match process.and_then(|it| it.tasks.as_ref()) {
-            Some(tasks) => tasks.spawn(program),
-            None => panic!("node {name:?} was killed: restart it first"),
-        }
+        let process = self.process(name);
+        let tasks = process.tasks.as_ref().expect("only a drop takes them");
+        let task = tasks.spawn(program);
+        *process
+            .program
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner) = Some(task.abort_handle());
+        task
     }
 
     /// Stops a node as if its process had crashed: it neither hands over nor says goodbye. Its data is kept.
@@ -394,11 +418,22 @@ impl TestCluster {
         self.dir.path().join(index.to_string())
     }
 
-    fn deadline(&self) -> Duration {
-        match self.simulation {
+    #[track_caller]
+    fn process(&self, name: &str) -> &Process {
+        match &self.machines[self.index(name)].process {
+            Some(process) => process,
+            None => panic!("node {name:?} was killed or never started: restart it first"),
+        }
+    }
+
+    fn is_overdue(&self, started: Instant) -> bool {
+        let deadline = match self.simulation {
             Some(_) => VIRTUAL_DEADLINE,
             None => DEADLINE,
-        }
+        };
+        let failover = || self.builder(self.url(), &self.voters[0]).failover;
+        let late = started.elapsed().checked_sub(deadline);
+        late.is_some_and(|late| late / 2 >= failover().unwrap_or_default())
     }
 
     /// Begins to start a machine's node at once. The future waits for the result.
@@ -414,6 +449,7 @@ impl TestCluster {
             Process {
                 node: node.unwrap_or_else(|error| panic!("cannot start node {name:?}: {error}")),
                 tasks: Some(tasks),
+                program: Mutex::default(),
             }
         }
     }
@@ -490,9 +526,9 @@ impl TestCluster {
                 return found;
             }
             assert!(
-                started.elapsed() < self.deadline(),
-                "waited {:?} for {what}: {self:#?}",
-                self.deadline()
+                !self.is_overdue(started),
+                "waited {:.0?} for {what}: {self:#?}",
+                started.elapsed()
             );
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -517,8 +553,18 @@ impl fmt::Debug for TestCluster {
             } else {
                 ""
             };
+            let ended = match machine
+                .process
+                .as_ref()
+                .is_some_and(Process::has_program_ended)
+            {
+                true => "its program has ended (await the handle from `spawn` to see why), ",
+                false => "",
+            };
             match &machine.process {
-                Some(it) => cluster.field(&machine.name, &format_args!("{cut}{:?}", it.node)),
+                Some(it) => {
+                    cluster.field(&machine.name, &format_args!("{cut}{ended}{:?}", it.node))
+                }
                 None => cluster.field(&machine.name, &format_args!("{cut}killed or never started")),
             };
         }

@@ -186,6 +186,22 @@ async fn a_clock_that_is_paused_too_late_is_named() {
 }
 
 #[tokio::test(start_paused = true)]
+#[should_panic(expected = "its program has ended")]
+async fn a_failed_wait_names_a_program_that_has_ended() {
+    let cluster = TestCluster::start_with(["a"], |url, name| RaftNode::elect(url, name)).await;
+    cluster.spawn("a", async { Err::<(), _>("no configuration") });
+    cluster.wait_for_consumer("counter").await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_wait_allows_for_a_long_failover_time() {
+    let started = Instant::now();
+    let elect = |url: &str, name: &str| Ok(RaftNode::elect(url, name)?.failover(600 * SECOND));
+    TestCluster::start_with(["a"], elect).await;
+    assert!(started.elapsed() > 300 * SECOND);
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_settings_of_a_test_hold_for_clients_and_added_nodes() {
     let key = raft_over_mqtt::generate_cluster_key().expect("random bytes");
     let mut cluster = TestCluster::start_with(NAMES, move |url, name| {
