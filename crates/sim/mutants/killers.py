@@ -62,7 +62,7 @@ def suites(scratch: Scratch, mutant: Mutant) -> list[Suite]:
     homes = {crate for crate in homes if mutant.killer.startswith(f"{crate.name} ")} or homes
     crates = sorted(scratch.crates(mutant) | homes)
     found = dict.fromkeys(suite for crate in crates for suite in SUITES.get(crate, [Suite(crate, ("--tests",))]))
-    return sorted(found, key=lambda it: (not mutant.killer.startswith(f"{it.crate.name} "), it.crate not in homes))
+    return sorted(found, key=lambda it: (it.crate not in homes, not mutant.killer.startswith(f"{it.crate.name} ")))
 
 
 def scripts(scratch: Scratch, mutant: Mutant, options: Namespace) -> Verdict:

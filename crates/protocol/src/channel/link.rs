@@ -150,3 +150,18 @@ impl Live {
         self.iter().map(|session| session.id(incarnation)).collect()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_live_session_has_its_id() {
+        let (mut live, incarnation) = (Live::default(), Incarnation([7; 16]));
+        let link = Link::new(1).unwrap();
+        let sessions = [Session::first(1), Session { link, epoch: 1 }];
+        sessions.into_iter().for_each(|it| live.open(it));
+        let ids = live.ids(incarnation);
+        assert!(sessions.iter().all(|it| ids.contains(it.id(incarnation))));
+    }
+}

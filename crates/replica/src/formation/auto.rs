@@ -422,6 +422,15 @@ mod tests {
         assert_eq!(advance(&mut a, 2_100), Ok(true));
     }
 
+    #[test]
+    fn an_unanswered_challenge_delays_the_founding() {
+        let mut a = lobby("a");
+        a.set_pace(Duration::ZERO, true);
+        assert_eq!(advance(&mut a, 100), Ok(false));
+        assert_eq!(advance(&mut a, 6_000), Ok(false));
+        assert_eq!(advance(&mut a, 6_100), Ok(true));
+    }
+
     /// As where the broker starts together with the nodes: a cluster may need some seconds to be back.
     #[test]
     fn a_node_that_was_refused_listens_for_longer() {

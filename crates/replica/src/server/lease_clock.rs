@@ -266,6 +266,21 @@ mod tests {
     }
 
     #[test]
+    fn a_lease_whose_end_is_proposed_is_not_renewed() {
+        let (lease, term) = (LeaseId(1), Term(2));
+        let mut clock = LeaseClock {
+            term: Some(term),
+            ..LeaseClock::default()
+        };
+        assert!(clock.may_prolong(lease, term));
+        clock.ending = Some(Ending {
+            by: RequestNumber(1),
+            leases: [lease].into(),
+        });
+        assert!(!clock.may_prolong(lease, term));
+    }
+
+    #[test]
     fn one_entry_ends_a_bounded_part() {
         let held = |keys: &[usize]| {
             let (mut clock, mut leases) = (LeaseClock::default(), Leases::default());

@@ -331,3 +331,18 @@ impl SplitBrain {
         decided.filter(|_| node.is_running).map(|(_, at)| *at)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_third_cluster_does_not_restart_the_wait_for_the_second() {
+        let [second, third] = ["b", "c"].map(|it| Name::new(it).unwrap());
+        let mut retirement = Retirement::default();
+        retirement.note_outcome(Outcome::Ours, [2; 32], &second, Time(1));
+        retirement.note_outcome(Outcome::Theirs, [3; 32], &third, Time(2));
+        retirement.note_outcome(Outcome::Ours, [2; 32], &second, Time(3));
+        assert_eq!(retirement.other, Some((second, Time(1))));
+    }
+}

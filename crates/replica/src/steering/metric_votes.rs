@@ -205,3 +205,29 @@ fn replaceable_voters(
     let voters = configuration.voters.keys().copied();
     voters.filter(|key| *key != cx.endpoint.key && !configuration.is_witness(*key))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::context::{config, voter};
+    use crate::{Config, Plan};
+
+    #[test]
+    fn only_a_full_list_of_learners_displaces_a_node() {
+        let config = Config {
+            plan: Plan::Auto,
+            ..config()
+        };
+        let (cx, steering) = (voter(&config, &["a"]), Steering::new(&config));
+        let was_displaced_by = |learners: usize| {
+            let learners = (0..learners).map(|n| (NodeKey(n as u128 + 2), n.to_string()));
+            let configuration = Configuration {
+                learners: learners.collect(),
+                ..Configuration::default()
+            };
+            steering.was_displaced(&cx, &configuration)
+        };
+        assert!(was_displaced_by(Configuration::MAX_LEARNERS));
+        assert!(!was_displaced_by(Configuration::MAX_LEARNERS - 1));
+    }
+}

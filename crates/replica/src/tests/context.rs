@@ -8,7 +8,7 @@ use raft::{Durable, HardState, NodeKey, Raft, Term, Time};
 
 use super::world::name;
 use crate::context::{Context, Phase};
-use crate::{AgreedNode, AgreedRole, Config, Effect, Event, Incarnation, Metric, Tags};
+use crate::{AgreedNode, AgreedRole, Config, Effect, Event, Incarnation, Metric, Plan, Tags};
 
 /// The configuration of the node `a`, whose id is 1.
 pub(crate) fn config() -> Config {
@@ -20,7 +20,10 @@ pub(crate) fn voter(config: &Config, voters: &[&str]) -> Context {
     let voters = (1..)
         .map(NodeKey)
         .zip(voters.iter().map(|it| it.to_string()));
-    let formation = Formation::new(voters.collect(), config.settings);
+    let formation = match config.plan {
+        Plan::Auto => Formation::auto(voters.collect(), config.settings),
+        _ => Formation::new(voters.collect(), config.settings),
+    };
     let log = Durable::of_log(HardState::new(Term(1), None), vec![formation.first_entry()]);
     let record = to_vec(&Holds::Formed(formation.clone()));
     let mut cx = Context::new(config, Some(&record), log.clone(), [7; 32], Time(0)).unwrap();

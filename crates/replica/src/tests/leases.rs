@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use protocol::wire::{Answer, Write};
+use protocol::wire::{Answer, RequestError, Write};
 
 use super::world::{HOP, World, name};
 use crate::{LeaseId, Operation, Transfer};
@@ -77,4 +77,24 @@ fn a_lease_has_its_whole_time_from_the_first_entry_of_a_term() {
     };
     let left = Duration::from_millis(status.remaining_ms);
     assert!(left > TTL - SECOND / 4, "{left:?}");
+}
+
+#[test]
+fn a_lease_that_has_ended_is_not_renewed() {
+    let mut world = World::formed(&["a", "b", "c"]);
+    let keep_alive = Operation::KeepAlive(grant(&mut world, "a"));
+    world.run(TTL + SECOND);
+    let kept = world.ask("a", keep_alive, SECOND);
+    assert_eq!(kept, Err(RequestError::NoSuchLease));
+}
+
+#[test]
+fn a_leader_that_no_quorum_confirms_renews_nothing() {
+    let mut world = World::formed(&["a", "b", "c"]);
+    lead(&mut world, "a");
+    let keep_alive = Operation::KeepAlive(grant(&mut world, "a"));
+    world.vanish("b");
+    world.vanish("c");
+    let kept = world.ask("a", keep_alive, SECOND);
+    assert!(kept.is_err(), "{kept:?}");
 }

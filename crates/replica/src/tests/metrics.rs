@@ -77,7 +77,11 @@ fn a_silent_voter_loses_its_vote_before_a_working_one() {
     fleet.world.vanish("b");
     fleet.run(2);
     fleet.set_metric("d", 1.0);
-    fleet.run(5);
+    // A voter that lost its vote would soon get that of `b`.
+    for _ in 0..100 {
+        fleet.world.run(SECOND / 20);
+        assert!(voters(&fleet.world, "a").contains(&"c".to_owned()));
+    }
     assert_eq!(voters(&fleet.world, "d"), ["a", "c", "d"]);
 }
 

@@ -10,7 +10,7 @@ use testsize::sample;
 use super::auto::{begin_anew, config, start, voters};
 use super::meeting::{Sites, is_exclusive};
 use super::world::{World, name, save};
-use crate::{Config, Event, Founder, Plan, Survivor, Trouble};
+use crate::{Config, Event, Founder, Input, Metric, Plan, Survivor, Trouble};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -158,6 +158,23 @@ fn a_write_during_the_end_is_not_lost() {
         refused += usize::from(!is_written);
     }
     assert!(kept > 0 && refused > 0, "{kept} {refused}");
+}
+
+#[test]
+fn nothing_is_applied_after_the_end() {
+    let mut sites = founded(&["a"], &["x"]);
+    sites.bridge();
+    while !holds(&sites.there, "x", "_/retired") {
+        sites.run(SECOND / 10);
+    }
+    let end = sites.there.node("x").replica.store().applied();
+    // The leader stays for a second, and logs its new metric meanwhile.
+    let metric = Input::SetMetric(Metric::new(5.0).expect("finite"));
+    sites.there.step(&name("x"), vec![metric]);
+    sites.run(SECOND / 2);
+    let leader = &sites.there.node("x").replica;
+    assert!(leader.raft().expect("it runs").commit_index() > end);
+    assert_eq!(leader.store().applied(), end);
 }
 
 /// Told of a foreign cluster once, with what to do, and of its end.

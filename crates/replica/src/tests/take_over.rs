@@ -322,6 +322,16 @@ fn a_peer_that_is_heard_is_not_taken_over_from_even_under_another_key() {
 }
 
 #[test]
+fn a_peer_that_is_heard_is_not_taken_over_from_even_if_it_never_answers() {
+    let mut plant = b_alone();
+    plant.world.deaf_to = vec![("b", "a")];
+    let disk = plant.disk("a");
+    plant.boot_from(disk);
+    plant.run(3 * AFTER);
+    assert_eq!(take_overs(&plant, "a"), 0);
+}
+
+#[test]
 fn a_new_disk_under_the_name_of_the_peer_is_no_sign_of_the_peer() {
     let mut plant = pair();
     plant.cut_power();
