@@ -23,12 +23,18 @@ pub(super) const STAMP: &str = "-stamp";
 const TRIES: u32 = 5;
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
+/// After this many conflicts in a row, a commit checks only the keys that it overwrites. A key that changes all the time
+/// would otherwise stop a handler that only reads it or adds to it.
+const MAX_CONFLICTS: u32 = 3;
+
 /// The state of one connection.
 #[derive(Default)]
 pub(super) struct Exact {
     pub(super) receipts: Receipts,
     /// Whether the broker's packet ids identify messages, and it allows the stamp.
     is_trusted: bool,
+    /// How many commits in a row have failed because of another writer.
+    conflicts: u32,
 }
 
 impl Exact {
@@ -57,6 +63,7 @@ impl Exact {
         let mut exact = Exact {
             receipts: Receipts::resume(receipt.unwrap_or_default(), stamp.as_deref()),
             is_trusted: stamp.is_some(),
+            conflicts: 0,
         };
         // A receipt shows that the stamp has worked before, so the failure is probably a passing one.
         if !exact.is_trusted
@@ -102,7 +109,7 @@ impl Exact {
 
     /// Commits the handler's `changes`, once the broker has accepted its publishes and the stamp.
     ///
-    /// Returns false if another writer has changed a key that the handler compared.
+    /// Returns false if another writer has changed a key that the handler has read.
     pub(super) async fn commit(
         &mut self,
         consumer: &Consumer,
@@ -112,6 +119,7 @@ impl Exact {
         messages: Vec<(u16, u32)>,
     ) -> Result<bool> {
         settled(out).await?;
+        let is_divisible = messages.len() > 1;
         let receipt = stamp
             .filter(|_| !messages.is_empty())
             .map(|it| self.receipts.receipt(it, messages));
@@ -121,14 +129,30 @@ impl Exact {
         changes
             .then
             .extend(record.map(|it| Action::put(consumer.subkey(RECEIPT), it)));
+        if self.conflicts >= MAX_CONFLICTS || !is_divisible && changes.check_size().is_err() {
+            check_only_overwritten(&mut changes);
+        }
         if !changes.then.is_empty() && !out.kv().transact(changes).await?.succeeded {
+            self.conflicts = self.conflicts.saturating_add(1);
             return Ok(false);
         }
+        self.conflicts = 0;
         if let Some(receipt) = receipt {
             self.receipts.on_committed(&receipt);
         }
         Ok(true)
     }
+}
+
+/// Keeps the conditions without which another writer's change would be lost. The other reads were current when they were made.
+fn check_only_overwritten(changes: &mut Transaction) {
+    changes.conditions.retain(|condition| {
+        changes.then.iter().any(|action| match action {
+            Action::Put { key, .. } => *key == condition.key,
+            Action::Delete(range) => range.contains(&condition.key),
+            _ => false,
+        })
+    });
 }
 
 /// Returns the broker's stamp, or `None` with a warning if the count cannot be exact there.

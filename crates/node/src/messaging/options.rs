@@ -39,8 +39,12 @@ impl ConsumeOptions {
     /// messages, which a successor then skips. Until then only the handler sees them, with the revision 0. One call can
     /// put, delete, add to, or compare and swap 126 keys.
     ///
-    /// If another writer changes a key that the handler has compared, the handler runs again. Its publishes and other
-    /// effects always happen at least once.
+    /// Reads cost no round trip. If another writer changes a key that the handler has read or added to, the handler runs
+    /// again. Its publishes and other effects always happen at least once.
+    ///
+    /// In three cases the handler runs again only for the keys that it also puts or deletes: for the keys of a list, after
+    /// three such repeats in a row, and if one message reads more than 128 keys. Each read was still current when it was
+    /// made, and no write is lost.
     ///
     /// This needs Mosquitto, and was tested on 2.0.11 and 2.0.20. In these cases the consumer warns, and may count a
     /// message again with [`redelivered`](super::Message::redelivered) set:

@@ -195,7 +195,7 @@ impl Window {
                 .then
                 .extend(self.attempts.as_ref().and_then(|it| it.deletion(consumer)));
             if !Box::pin(exact.commit(consumer, &self.out, changes, call.stamp, handled)).await? {
-                consumer.warn_rarely("conflict", || "another writer has changed a key that the handler compared, so it runs again".to_owned());
+                consumer.warn_rarely("conflict", || "another writer has changed a key that the handler has read, so it runs again".to_owned());
                 // That is no failure of the message.
                 self.attempts
                     .iter_mut()

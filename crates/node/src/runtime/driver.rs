@@ -593,6 +593,10 @@ impl Driver {
                 let _ = answer.send(self.replica.store().get(&key));
                 return;
             }
+            Command::RangeStale { request, answer } => {
+                let _ = answer.send(self.replica.store().range(&request));
+                return;
+            }
             Command::Metrics(answer) => {
                 let _ = answer.send(self.metrics());
                 return;

@@ -6,8 +6,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use replica::local::RenewalSlot;
 use replica::{
-    Cursor, Done, KeyRange, KeyRing, LeaderTask, Metric, Operation, Reading, RequestError, Tags,
-    TaskEnd, Token, Watched,
+    Cursor, Done, KeyRange, KeyRing, LeaderTask, Metric, Operation, RangeReading, RangeRequest,
+    Reading, RequestError, Tags, TaskEnd, Token, Watched,
 };
 use tokio::sync::{mpsc, oneshot};
 
@@ -73,6 +73,10 @@ pub(crate) enum Command {
     GetStale {
         key: Bytes,
         answer: oneshot::Sender<Reading>,
+    },
+    RangeStale {
+        request: RangeRequest,
+        answer: oneshot::Sender<RangeReading>,
     },
     Metrics(oneshot::Sender<Metrics>),
     ClusterFacts(oneshot::Sender<service::ClusterFacts>),

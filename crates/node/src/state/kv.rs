@@ -663,6 +663,26 @@ impl Kv {
         }
     }
 
+    /// Reads the node's own state while this handle's leadership lasts, and otherwise asks the leader.
+    ///
+    /// That state has every acknowledged write once the leadership has committed one of its own. A later commit through
+    /// this handle shows that it still lasted.
+    pub(super) async fn range_as_leader(&self, request: RangeRequest) -> Result<RangeReading> {
+        if let Asks::OwnNode(node) = &self.asks
+            && request.range.check_size().is_ok()
+            && !self.has_lost_leadership()
+        {
+            let (answer, answered) = oneshot::channel();
+            let node = node.upgrade().ok_or(Error::Closed)?;
+            let _ = node.send(Command::RangeStale { request, answer }).await;
+            return answered.await.map_err(|_| Error::Closed);
+        }
+        match self.send(Operation::Range(request)).await? {
+            Done::Range(reading) => Ok(reading),
+            _ => Err(Error::Unexpected),
+        }
+    }
+
     /// A node that moves to another cluster gives up its pending requests. Those without any effect continue there.
     pub(super) async fn send(&self, operation: Operation) -> Result<Done> {
         let cluster = || {

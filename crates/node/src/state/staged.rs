@@ -1,4 +1,7 @@
 //! Collects the writes of one call of a consumer's handler, for a single transaction.
+//!
+//! The handler reads the leader's own state, which costs no round trip. The transaction has a condition for each key that
+//! was read, so it fails if another writer has changed one meanwhile.
 
 use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
@@ -6,8 +9,9 @@ use std::panic::AssertUnwindSafe;
 use bytes::Bytes;
 use litemap::LiteMap;
 use replica::{
-    Action, ActionResult, Condition, Done, KeyRange, KeyValue, LeaseId, MAX_ACTIONS, Operation,
-    RESERVED, Reading, Target, Transacted, Transaction, Value, Write, Written,
+    Action, ActionResult, Comparison, Condition, Done, KeyRange, KeyValue, LeaseId, MAX_ACTIONS,
+    Operation, RESERVED, RangeReading, RangeRequest, Reading, RequestError, Target, Transacted,
+    Transaction, Value, Write, Written,
 };
 use tokio::sync::Mutex;
 
@@ -24,14 +28,18 @@ pub(crate) struct Staged(AssertUnwindSafe<Mutex<Option<Changes>>>);
 #[derive(Debug, Default)]
 struct Changes {
     keys: LiteMap<Bytes, Change>,
-    /// The revisions of the stored keys that a compare-and-swap has relied on.
-    compared: BTreeMap<Bytes, u64>,
+    /// When each stored key was last changed, as of its first read. It is 0 for a missing key.
+    read: BTreeMap<Bytes, u64>,
+    /// The same for the keys in lists. A list can be long, so only those that are then changed get a condition.
+    listed: BTreeMap<Bytes, u64>,
+    /// The ranges of those lists, with the revision of each.
+    ranges: BTreeMap<KeyRange, u64>,
 }
 
 #[derive(Debug)]
 struct Change {
     value: Option<Bytes>,
-    /// The sum of all changes, if they were all additions. Committing it as such keeps what others add meanwhile.
+    /// The sum of all changes, if they were all additions. It keeps what others add, even without a condition.
     delta: Option<i64>,
 }
 
@@ -55,8 +63,9 @@ impl Staged {
     /// Ends the call, and returns its changes.
     pub(crate) async fn finish(&self) -> Transaction {
         let changes = self.0.lock().await.take().unwrap_or_default();
+        let listed = changes.conditions_of_lists();
         let conditions = changes
-            .compared
+            .read
             .into_iter()
             .map(|(key, at)| Condition::equal(key, Target::Modified(at)));
         let actions = changes.keys.into_iter().map(|(key, change)| match change {
@@ -68,11 +77,40 @@ impl Staged {
             } => Action::put(key, value),
             Change { value: None, .. } => Action::Delete(KeyRange::Key(key)),
         });
-        Transaction::when(Vec::from_iter(conditions), Vec::from_iter(actions))
+        Transaction::when(
+            Vec::from_iter(conditions.chain(listed)),
+            Vec::from_iter(actions),
+        )
     }
 }
 
 impl Changes {
+    /// Returns a condition for each changed key that a list has had, or could have had.
+    fn conditions_of_lists(&self) -> Vec<Condition> {
+        let mut conditions = Vec::new();
+        for key in self.keys.keys() {
+            let ranges = self.ranges.iter().filter(|(it, _)| it.contains(key));
+            let Some(revision) = ranges.map(|(_, at)| *at).min() else {
+                continue;
+            };
+            let (at, comparison) = match self.listed.get(key).filter(|at| **at <= revision) {
+                Some(at) => (*at, Comparison::Equal),
+                None => (revision + 1, Comparison::Less),
+            };
+            // One condition is enough if a read has seen the same as the list.
+            let is_checked = self.read.get(key).is_some_and(|read| match comparison {
+                Comparison::Equal => *read == at,
+                _ => *read < at,
+            });
+            conditions.extend((!is_checked).then(|| Condition {
+                key: key.clone(),
+                target: Target::Modified(at),
+                comparison,
+            }));
+        }
+        conditions
+    }
+
     async fn write(&mut self, kv: &Kv, write: Write) -> Result<Done> {
         write.check_size()?;
         let (key, value, applied) = match write {
@@ -91,9 +129,6 @@ impl Changes {
                 value,
             } => {
                 let current = self.get(kv, &key).await?;
-                if !self.keys.contains_key(&key) {
-                    self.compared.insert(key.clone(), current.modified);
-                }
                 (key, value.map(|it| it.0), current.value == expected)
             }
             Write::Transaction(ref it)
@@ -156,15 +191,15 @@ impl Changes {
             return Err(refused("cannot change keys that begin with `_/`"));
         }
         if self.keys.len() >= MAX_KEYS && !self.keys.contains_key(&key) {
-            return Err(refused(&format!(
-                "can change at most {MAX_KEYS} keys in one call, so use a smaller batch"
-            )));
+            return Err(Error::TooLarge(RequestError::Refused(format!(
+                "a consumer that counts exactly once can change at most {MAX_KEYS} keys for one message"
+            ))));
         }
         self.keys.insert(key, change);
         Ok(())
     }
 
-    async fn get(&self, kv: &Kv, key: &Bytes) -> Result<Reading> {
+    async fn get(&mut self, kv: &Kv, key: &Bytes) -> Result<Reading> {
         if let Some(change) = self.keys.get(key) {
             return Ok(Reading {
                 revision: 0,
@@ -172,13 +207,36 @@ impl Changes {
                 modified: 0,
             });
         }
-        match kv.send(Operation::Get(key.clone())).await? {
-            Done::Read(reading) => Ok(reading),
-            _ => Err(Error::Unexpected),
-        }
+        let request = RangeRequest::all(KeyRange::Key(key.clone()));
+        let mut reading = self.stored(kv, request).await?;
+        let pair = reading.pairs.pop();
+        Ok(Reading {
+            revision: reading.revision,
+            modified: pair.as_ref().map_or(0, |it| it.modified),
+            value: pair.map(|it| Value(it.value)),
+        })
     }
 
-    async fn read(&self, kv: &Kv, operation: Operation) -> Result<Done> {
+    /// Reads stored keys, and notes what the commit has to check.
+    async fn stored(&mut self, kv: &Kv, request: RangeRequest) -> Result<RangeReading> {
+        let (range, is_count) = (request.range.clone(), request.count_only);
+        let reading = kv.range_as_leader(request).await?;
+        match range {
+            KeyRange::Key(key) if !is_count => {
+                let modified = reading.pairs.first().map_or(0, |it| it.modified);
+                self.read.entry(key).or_insert(modified);
+            }
+            range => {
+                self.ranges.entry(range).or_insert(reading.revision);
+                for pair in &reading.pairs {
+                    self.listed.entry(pair.key.clone()).or_insert(pair.modified);
+                }
+            }
+        }
+        Ok(reading)
+    }
+
+    async fn read(&mut self, kv: &Kv, operation: Operation) -> Result<Done> {
         match &operation {
             Operation::Get(key) => self.get(kv, key).await.map(Done::Read),
             Operation::Range(it)
@@ -194,7 +252,7 @@ impl Changes {
                     lease: LeaseId::NONE,
                 };
                 let pairs = Vec::from_iter(change.value.clone().map(pair));
-                Ok(Done::Range(replica::RangeReading {
+                Ok(Done::Range(RangeReading {
                     revision: 0,
                     pairs,
                     more: false,
@@ -204,6 +262,7 @@ impl Changes {
             Operation::Range(it) if self.keys.keys().any(|key| it.range.contains(key)) => Err(
                 refused("do not show in a list yet, so list a range before you change it"),
             ),
+            Operation::Range(it) => self.stored(kv, it.clone()).await.map(Done::Range),
             _ => kv.send(operation).await,
         }
     }

@@ -3,6 +3,7 @@
 mod client;
 mod consumer;
 mod health;
+mod keys;
 mod options;
 
 use std::time::Duration;
