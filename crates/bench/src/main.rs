@@ -13,8 +13,9 @@
 //! | `commits` | latency and throughput at the leader, at a follower, from other processes |
 //! | `failover` | a leader is killed, or hands over: the first commit and the next exclusive leader |
 //! | `election` | `RaftNode::elect`: the time until the right node leads, event by event |
+//! | `downtime` | `RaftNode::elect`: the seconds without work beside their floor: exit code 1 if two nodes work at once; `--only TEXT` selects events, and `--old FOLDER` adds version 1.2.1 |
 //! | `site` | the last table of `election` alone: 3, 20 and 200 nodes start at once; `--only TEXT` selects rows |
-//! | `consumer` | `RaftNode::consume`: exit code 1 below 0.8 of a plain forwarder's rate, if a kill costs 1.2 elections, or if memory grows |
+//! | `consumer` | `RaftNode::consume`: exit code 1 below 0.8 of a plain forwarder's rate, if a kill costs 1.2 elections, if memory grows, or if exact counters are slow; `--only counters` measures just those |
 //! | `silence` | a leader vanishes without a word: the first commit after its last heartbeat |
 //! | `brokers` | one of two brokers is killed: how long nothing is committed |
 //! | `volume` | bytes that the leader sends for each byte committed |
@@ -47,6 +48,7 @@ mod command;
 mod commits;
 mod consumer;
 mod counters;
+mod downtime;
 #[allow(
     unused_imports,
     unreachable_pub,
@@ -89,6 +91,10 @@ fn main() -> ExitCode {
     if let ["forwarder", kind, port, name] = words.as_slice() {
         consumer::forwarder::run(kind, port.parse().expect("a port"), name);
     }
+    if let ["worker", url, name] = words.as_slice() {
+        downtime::worker::run(url, name).expect("the node runs");
+        return ExitCode::SUCCESS;
+    }
     if let ["client", url, frames, clients, millis] = words.as_slice() {
         product::client(url, frames, clients, millis);
         return ExitCode::SUCCESS;
@@ -111,7 +117,10 @@ fn main() -> ExitCode {
         "failover" => failover::print(rounds.unwrap_or(200)),
         "election" => election::print(rounds.unwrap_or(5)),
         "site" => election::sizes::print(rounds.unwrap_or(3), after(&words, "--only")),
-        "consumer" => return consumer::run(rounds.unwrap_or(5)),
+        "downtime" => {
+            return downtime::run(dir.path(), after(&words, "--only"), after(&words, "--old"));
+        }
+        "consumer" => return consumer::run(rounds.unwrap_or(5), after(&words, "--only")),
         "silence" => silence::print(dir.path(), rounds.unwrap_or(100)),
         "brokers" => brokers::print(dir.path(), rounds.unwrap_or(20)),
         "volume" => volume::print(),

@@ -1,6 +1,7 @@
 //! Processes that forward `in` to `out/NAME`, and acknowledge a message once the broker has accepted its copy.
 //!
 //! A *writer* stands for a database: it takes a fixed time for each batch, and then forwards that as one message.
+//! A *counter* adds to one key for each device, exactly once, and forwards each batch in the same way.
 
 use std::time::Duration;
 
@@ -13,13 +14,14 @@ use tokio::sync::mpsc;
 const BATCH: usize = 100;
 const COMMIT: Duration = Duration::from_millis(20);
 
-/// `kind` is `plain`, `plain-writer`, `writer`, or the MQTT version of a consumer.
+/// `kind` is `plain`, `plain-writer`, `writer`, `counter`, or the MQTT version of a consumer.
 pub(crate) fn run(kind: &str, port: u16, name: &str) -> ! {
     let runtime = tokio::runtime::Runtime::new().unwrap();
     match kind {
         "plain" => runtime.block_on(plain(port, format!("out/{name}"), 1)),
         "plain-writer" => runtime.block_on(plain(port, format!("out/{name}"), BATCH)),
         "writer" => runtime.block_on(writer(port, name)).unwrap(),
+        "counter" => runtime.block_on(counter(port, name)).unwrap(),
         version => runtime.block_on(consumer(port, version, name)).unwrap(),
     }
     std::process::exit(1)
@@ -31,13 +33,35 @@ async fn consumer(port: u16, version: &str, name: &str) -> raft_over_mqtt::Resul
         RaftNode::elect(mqtt, name)?.start().await?,
         format!("out/{name}"),
     );
+    log_three_voters(&node);
+    node.consume("bench", ["in"], async |message, out| {
+        out.publish(&topic, message.payload).await
+    })
+    .await
+}
+
+fn log_three_voters(node: &RaftNode) {
     let mut status = node.watch_status();
     tokio::spawn(async move {
         drop(status.wait_for(|it| it.voters.len() == 3).await);
         eprintln!("three voters");
     });
-    node.consume("bench", ["in"], async |message, out| {
-        out.publish(&topic, message.payload).await
+}
+
+async fn counter(port: u16, name: &str) -> raft_over_mqtt::Result<()> {
+    let node = RaftNode::elect(format!("mqtt://127.0.0.1:{port}"), name)?
+        .start()
+        .await?;
+    log_three_voters(&node);
+    let options = ConsumeOptions::default().exactly_once(true);
+    node.consume_batches("bench", ["in"], options, async |batch, out| {
+        for message in &batch {
+            out.kv()
+                .add(format!("device/{}", message.text().trim()), 1)
+                .await?;
+        }
+        let payloads = Vec::from_iter(batch.iter().map(|it| &it.payload[..]));
+        out.publish(format!("out/{name}"), payloads.concat()).await
     })
     .await
 }

@@ -1,4 +1,5 @@
-//! Measures `RaftNode::consume`: its rate beside plain clients and over a distant broker, its pause after a kill, and its memory.
+//! Measures `RaftNode::consume`: its rate beside plain clients and over a distant broker, its pause after a kill, its memory,
+//! and the rate of exact counters.
 
 pub(crate) mod forwarder;
 
@@ -14,13 +15,44 @@ use crate::table::{Table, median, per_second};
 
 /// The usual backlog, in messages.
 const BACKLOG: usize = 20_000;
-const PAYLOAD: [u8; 256] = [b'x'; 256];
+/// The size of a payload, which is the message's number and spaces.
+const PAYLOAD: usize = 256;
 const SENDERS: usize = 20;
 
 const NEARBY: Duration = Duration::ZERO;
 const DISTANT: Duration = Duration::from_millis(100);
 
-pub(crate) fn run(rounds: usize) -> ExitCode {
+const DEVICES: usize = 10_000;
+/// The round trips for the exact counters, and the messages a second that they must reach.
+const COUNTER_TARGETS: [(Duration, f64); 2] =
+    [(NEARBY, 2_000.0), (Duration::from_millis(80), 250.0)];
+
+pub(crate) fn run(rounds: usize, only: Option<&str>) -> ExitCode {
+    let holds = match only {
+        None => forwarders(rounds) & counters(rounds),
+        Some("forwarders") => forwarders(rounds),
+        Some("counters") => counters(rounds),
+        Some(other) => panic!("--only wants forwarders or counters, not {other}"),
+    };
+    ExitCode::from(u8::from(!holds))
+}
+
+fn counters(rounds: usize) -> bool {
+    let (mut table, mut holds) = (Table::new(&["messages a second", "target"]), true);
+    for (round_trip, target) in COUNTER_TARGETS {
+        let rate = median((0..rounds).map(|_| count(round_trip)).collect()).unwrap();
+        let name = format!(
+            "exact counters for each device, at a round trip of {} ms",
+            round_trip.as_millis()
+        );
+        table.row(&name, vec![per_second(rate), per_second(target)]);
+        holds &= rate >= target;
+    }
+    table.print();
+    holds
+}
+
+fn forwarders(rounds: usize) -> bool {
     let (mut rates, mut pauses) = (Vec::new(), Vec::new());
     let (mut batched, mut distant) = (Vec::new(), Vec::new());
     for _ in 0..rounds {
@@ -67,44 +99,57 @@ pub(crate) fn run(rounds: usize) -> ExitCode {
         holds &= compare(&name, &[peaks], |it| format!("{it:.1}")) <= 1.2;
     }
     table.print();
-    ExitCode::from(u8::from(!holds))
+    holds
 }
 
 /// Lets a forwarder work off a backlog. Returns the messages a second, and its peak memory in MiB.
 fn drain(kind: &str, count: usize, round_trip: Duration) -> (f64, f64) {
-    let mut plant = Plant::new();
-    if round_trip > NEARBY {
-        plant.port = SlowPath::to(plant.port, round_trip / 2).port();
-    }
+    let plant = Plant::new(round_trip);
     let process = plant.start(kind, "0");
     plant.leader();
     // rumqttc cannot resume the session of an earlier process.
     process.signal(Signal::STOP);
     plant.fill(count);
-    let mut collector = plant.collector();
+    let collector = plant.collector();
     process.signal(Signal::CONT);
+    let rate = rate(collector, count, std::slice::from_ref(&process));
+    (rate, Usage::of(process.child.id()).peak_mib)
+}
+
+/// Lets three nodes count a backlog of one message for each device. Returns the messages a second.
+fn count(round_trip: Duration) -> f64 {
+    let plant = Plant::new(round_trip);
+    let start = || ["0", "1", "2"].map(|name| plant.start("counter", name));
+    // These create the cluster and the session.
+    let first = start();
+    first.iter().for_each(|it| it.expect_log("three voters"));
+    plant.leader();
+    drop(first);
+    plant.fill(DEVICES);
+    rate(plant.collector(), DEVICES, &start())
+}
+
+/// Returns the messages a second from the first output until `count` messages are forwarded.
+fn rate(mut collector: PlainClient, count: usize, processes: &[Process]) -> f64 {
     let arrivals = std::iter::repeat_with(|| {
         collector
             .receive(PATIENCE)
-            .unwrap_or_else(|| panic!("{kind}: {}", process.log()))
+            .unwrap_or_else(|| panic!("{}", testkit::logs_of(processes)))
     });
     let mut sizes = arrivals
-        .map(|it| it.payload.len() / PAYLOAD.len())
+        .map(|it| it.payload.len() / PAYLOAD)
         .filter(|it| *it > 0);
     let rest = count - sizes.next().unwrap();
     let (begun, mut arrived) = (Instant::now(), 0);
     while arrived < rest {
         arrived += sizes.next().unwrap();
     }
-    (
-        rest as f64 / begun.elapsed().as_secs_f64(),
-        Usage::of(process.child.id()).peak_mib,
-    )
+    rest as f64 / begun.elapsed().as_secs_f64()
 }
 
 /// The time from a kill of the leader until its successor has forwarded a message.
 fn pause() -> Duration {
-    let plant = Plant::new();
+    let plant = Plant::new(NEARBY);
     let mut processes = ["0", "1", "2"].map(|name| plant.start("5", name));
     processes
         .iter()
@@ -113,7 +158,7 @@ fn pause() -> Duration {
     let begun = Instant::now();
     processes[leader].kill();
     plant.fill(SENDERS);
-    while collector.receive(PATIENCE).unwrap().payload.len() != PAYLOAD.len() {}
+    while collector.receive(PATIENCE).unwrap().payload.len() != PAYLOAD {}
     begun.elapsed()
 }
 
@@ -125,13 +170,16 @@ struct Plant {
 }
 
 impl Plant {
-    fn new() -> Plant {
+    fn new(round_trip: Duration) -> Plant {
         let port = testkit::free_port();
         let settings = "allow_anonymous true\nset_tcp_nodelay true\nmax_queued_messages 1000000\nmax_inflight_messages 256";
         let broker = Broker::mosquitto(port, &format!("listener {port} 127.0.0.1\n{settings}\n"));
         Plant {
             broker,
-            port,
+            port: match round_trip {
+                NEARBY => port,
+                _ => SlowPath::to(port, round_trip / 2).port(),
+            },
             home: testkit::temp_dir(),
         }
     }
@@ -163,11 +211,17 @@ impl Plant {
 
     fn fill(&self, count: usize) {
         let sensor = Mqtt::new(&self.broker.url()).unwrap().messaging();
-        let senders = std::iter::repeat_n(sensor, SENDERS).map(|sensor| async move {
-            for _ in 0..count / SENDERS {
-                sensor.publish("in", PAYLOAD).await.unwrap();
-            }
-        });
+        let senders =
+            std::iter::repeat_n(sensor, SENDERS)
+                .enumerate()
+                .map(|(first, sensor)| async move {
+                    for number in (first..count).step_by(SENDERS) {
+                        sensor
+                            .publish("in", format!("{number:<PAYLOAD$}"))
+                            .await
+                            .unwrap();
+                    }
+                });
         testkit::runtime()
             .block_on(async { tokio::task::JoinSet::from_iter(senders).join_all().await });
     }
