@@ -323,6 +323,24 @@ fn consumers(page: &mut Page, consumers: &[ConsumerStatus]) {
         |it| Some(it.lost as f64),
     );
     series(
+        "mqraft_consumer_dead_letters_total",
+        "Messages that have become dead letters, under all leaders.",
+        "counter",
+        |it| Some(it.dead_letters as f64),
+    );
+    series(
+        "mqraft_consumer_expired_total",
+        "Messages that have expired while they waited in the consumer, under all leaders.",
+        "counter",
+        |it| Some(it.expired as f64),
+    );
+    series(
+        "mqraft_consumer_wait_seconds",
+        "The time for which the handler has been answering \"not now\".",
+        "gauge",
+        |it| Some(it.wait_ms.unwrap_or(0) as f64 / 1e3),
+    );
+    series(
         "mqraft_consumer_idle_seconds",
         "The time since the leader last finished a message.",
         "gauge",

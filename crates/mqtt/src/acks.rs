@@ -14,6 +14,8 @@ const SUBACK: u8 = 0x90;
 const UNSUBACK: u8 = 0xB0;
 const DISCONNECT: u8 = 0xE0;
 
+const NO_SUBSCRIBERS: u8 = 0x10;
+
 /// The properties that say more of a reason code, and the others that may stand beside them.
 const REASON_STRING: u8 = 0x1F;
 const SERVER_REFERENCE: u8 = 0x1C;
@@ -26,6 +28,8 @@ pub(crate) enum Ack {
     /// A CONNACK that refuses. One that accepts is left to the library.
     NotConnected(Answer),
     Published(u16, Option<Answer>),
+    /// A PUBACK for a message that was accepted, but matched no subscription.
+    Unheard(u16),
     Subscribed(u16, Vec<Option<Answer>>),
     Unsubscribed(u16),
     Disconnect(Answer),
@@ -70,7 +74,10 @@ fn read(kind: u8, mut body: Bytes, is_v5: bool) -> Option<Ack> {
         }
         PUBACK => {
             let id = body.try_get_u16().ok()?;
-            Ack::Published(id, answer(&mut body, Answer::v5).if_failure())
+            match answer(&mut body, Answer::v5) {
+                answer if answer.code() == NO_SUBSCRIBERS => Ack::Unheard(id),
+                answer => Ack::Published(id, answer.if_failure()),
+            }
         }
         SUBACK => {
             let id = body.try_get_u16().ok()?;
@@ -143,7 +150,11 @@ mod tests {
             let failure = (code >= 0x80).then(|| Answer::v5(code));
             for is_v5 in [true, false] {
                 for puback in [&[0x40, 3, 0, 7, code][..], &[0x40, 4, 0, 7, code, 0]] {
-                    assert_eq!(taken(puback, is_v5), Ack::Published(7, failure.clone()));
+                    let expected = match code {
+                        NO_SUBSCRIBERS => Ack::Unheard(7),
+                        _ => Ack::Published(7, failure.clone()),
+                    };
+                    assert_eq!(taken(puback, is_v5), expected);
                 }
                 for goodbye in [&[0xE0, 1, code][..], &[0xE0, 2, code, 0]] {
                     assert_eq!(taken(goodbye, is_v5), Ack::Disconnect(Answer::v5(code)));

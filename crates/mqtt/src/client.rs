@@ -265,6 +265,11 @@ impl Publisher {
         self.link.sent_acks.load(Ordering::Relaxed)
     }
 
+    /// Whether the broker's latest PUBACK said that nobody subscribes to its message. Only MQTT 5 can say so.
+    pub fn was_unheard(&self) -> bool {
+        self.link.was_unheard.load(Ordering::Relaxed)
+    }
+
     /// Whether the broker still had the persistent session when this client connected.
     pub fn is_resumed(&self) -> bool {
         self.link.is_resumed.load(Ordering::Relaxed)

@@ -149,6 +149,8 @@ pub(crate) enum Received {
         is_qos_2: bool,
     },
     PubAck {
+        /// The message matched no subscription.
+        is_unheard: bool,
         packet_id: u16,
         /// Why, if the broker did not take the message.
         refused: Option<Answer>,
@@ -451,7 +453,16 @@ fn connect_v311(connect: &Connect<'_>, codec: &Codec) -> v311::Packet {
 fn received_ack(ack: Ack) -> Result<Received, DisconnectReason> {
     Ok(match ack {
         Ack::NotConnected(answer) => Received::Refused(answer),
-        Ack::Published(packet_id, refused) => Received::PubAck { packet_id, refused },
+        Ack::Published(packet_id, refused) => Received::PubAck {
+            packet_id,
+            refused,
+            is_unheard: false,
+        },
+        Ack::Unheard(packet_id) => Received::PubAck {
+            packet_id,
+            refused: None,
+            is_unheard: true,
+        },
         Ack::Subscribed(packet_id, refused) => Received::SubAck { packet_id, refused },
         Ack::Unsubscribed(packet_id) => Received::UnsubAck { packet_id },
         Ack::Disconnect(answer) => Received::Disconnect(answer),

@@ -137,6 +137,8 @@ pub struct Incoming {
     pub packet_id: Option<u16>,
     /// Whether the broker may have sent it before.
     pub duplicate: bool,
+    /// When it was read from the connection.
+    pub arrived: Instant,
 }
 
 /// What the handles and the task share.
@@ -149,6 +151,8 @@ pub(crate) struct Link {
     /// The flag Session Present of the latest CONNACK.
     pub(crate) is_resumed: AtomicBool,
     pub(crate) sent_acks: AtomicU64,
+    /// The latest PUBACK said that its message matched no subscription.
+    pub(crate) was_unheard: AtomicBool,
     /// The latest session uses MQTT 5.
     pub(crate) is_v5: AtomicBool,
     /// The answer to a ping is overdue.
@@ -187,6 +191,7 @@ impl Link {
             acks: Queue::new(usize::MAX, usize::MAX),
             is_resumed: AtomicBool::new(false),
             sent_acks: AtomicU64::new(0),
+            was_unheard: AtomicBool::new(false),
             is_v5: AtomicBool::new(false),
             is_silent: AtomicBool::new(false),
             is_patient: AtomicBool::new(false),

@@ -43,6 +43,11 @@ pub fn fail_consumer(node: &crate::RaftNode, name: &str) {
     node.on_work_failed(Some(name));
 }
 
+/// Stops the clock of a handler's timeout until the result is dropped, for a package whose program is not ready yet.
+pub fn pause_timeout(out: &crate::messaging::Output) -> impl Send + use<> {
+    out.pause_timeout()
+}
+
 /// Returns whether a data directory holds a formed cluster. This blocks.
 pub fn holds_cluster(data_dir: &std::path::Path) -> bool {
     crate::files::archive::peek(data_dir).is_some()

@@ -43,6 +43,10 @@ impl Plan {
             steps: Vec::new(),
         };
         plan.steps = draw_steps(rng, &plan, 1 + seed as usize % 3);
+        if let Work::Consume(consumer) = &mut plan.work {
+            consumer.says_not_now = rng.bool();
+            consumer.batch_wait = consumer.batch.map_or(0, |_| pick(rng, &[0, 0, 200, 1_500]));
+        }
         plan
     }
 }
@@ -91,6 +95,7 @@ impl Consumer {
             call: pick(rng, &[0, 0, 5, 200]),
             properties: one_in(rng, 3),
             ignores_letters: one_in(rng, 5),
+            ..Consumer::default()
         };
         consumer.properties &= !consumer.mqtt_311;
         // An exact count can be checked only against the dead letters.

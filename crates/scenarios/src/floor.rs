@@ -78,9 +78,9 @@ pub(crate) fn floor(plan: &Plan, event: Event, lease: u64) -> Option<u64> {
     })
 }
 
-/// Returns what a site may take beyond its floor: a second and ten round trips.
+/// Returns what a site may take beyond its floor: a second, ten round trips, and the wait that it has set for a batch.
 pub(crate) fn allowance(plan: &Plan) -> u64 {
-    1_000 + 10 * plan.longest_round_trip()
+    1_000 + 10 * plan.longest_round_trip() + plan.consumer().map_or(0, |it| it.batch_wait)
 }
 
 /// Returns how long work may take to resume after overlapping events have ended.

@@ -54,6 +54,7 @@ pub(crate) enum Fact {
         is_ok: bool,
         is_node_ok: bool,
         lost: u64,
+        dead_letters: u64,
         verdict: String,
     },
     Log {

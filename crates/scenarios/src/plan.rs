@@ -47,6 +47,9 @@ pub(crate) enum Work {
 pub(crate) struct Consumer {
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) batch: Option<usize>,
+    /// How long a batch may wait to fill.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) batch_wait: u64,
     /// With this, the consumer has `exactly_once` and counts its messages.
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) count: Option<Count>,
@@ -70,6 +73,9 @@ pub(crate) struct Consumer {
     /// Whether nobody subscribes to the dead-letter topic.
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) ignores_letters: bool,
+    /// Whether the handler answers "not now" in an outage, instead of failing.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) says_not_now: bool,
 }
 
 /// The keys of an exact count.

@@ -59,6 +59,7 @@ async fn lead(node: RaftNode, stores_key: bool, recorder: Recorder) -> Result<()
 async fn consume(node: RaftNode, consumer: Consumer, around: Surroundings) -> Result<(), Error> {
     let mut options = ConsumeOptions::default()
         .exactly_once(consumer.count.is_some())
+        .batch_wait(Duration::from_millis(consumer.batch_wait))
         .retained(consumer.retained);
     if let Some(timeout) = consumer.timeout {
         options = options.timeout(Duration::from_millis(timeout));
@@ -95,7 +96,6 @@ async fn handle(
     let _working = around.recorder.working(&name);
     let readings: Vec<Reading> = batch
         .iter()
-        .filter(|it| it.properties.expiry_seconds != Some(0))
         .filter_map(|it| Reading::parse(&it.text()))
         .collect();
     let numbers: Vec<u64> = readings.iter().map(|it| it.number).collect();
@@ -111,7 +111,11 @@ async fn handle(
         return Err("not a reading".into());
     }
     if around.has_outage.load(Ordering::Relaxed) {
-        return Err("the database is down".into());
+        let cause = "the database is down";
+        return Err(match consumer.says_not_now {
+            true => out.not_now(cause).into(),
+            false => cause.into(),
+        });
     }
     if let Some(keys) = consumer.count {
         count(&readings, keys, &out).await?;

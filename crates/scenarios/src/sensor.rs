@@ -120,11 +120,8 @@ impl Drop for Sensor {
 async fn collect(mut letters: Subscription, recorder: Recorder) {
     while let Some(letter) = letters.next().await {
         let json = serde_json::from_slice::<serde_json::Value>(&letter.payload);
-        // A letter that is too large for the broker holds only the payload.
-        let payload = json.map_or(letter.text().into_owned(), |json| {
-            json["payload"].as_str().unwrap_or_default().to_owned()
-        });
-        if let Some(Reading { number, .. }) = Reading::parse(&payload) {
+        let json = json.expect("a dead letter is JSON");
+        if let Some(Reading { number, .. }) = json["payload"].as_str().and_then(Reading::parse) {
             let has_property = has_property(&letter);
             recorder.record(Fact::DeadLetter {
                 number,

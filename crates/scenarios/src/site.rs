@@ -193,6 +193,7 @@ impl Site {
                     is_ok: health.is_ok(),
                     is_node_ok: health.is_node_ok,
                     lost: health.consumers.iter().map(|it| it.lost).sum(),
+                    dead_letters: health.consumers.iter().map(|it| it.dead_letters).sum(),
                     verdict: health.verdict.reason,
                 });
             }

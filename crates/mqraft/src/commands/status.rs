@@ -123,6 +123,8 @@ fn consumers_part(facts: &ClusterFacts) -> String {
         "last message",
         "handled",
         "lost",
+        "dead letters",
+        "expired",
     ];
     let mut rows = vec![head.map(str::to_owned).to_vec()];
     rows.extend(facts.consumers.iter().map(|it| {
@@ -134,9 +136,16 @@ fn consumers_part(facts: &ClusterFacts) -> String {
                 .map_or("-".to_owned(), |ms| service_table::ago(0, ms)),
             it.handled.to_string(),
             it.lost.to_string(),
+            it.dead_letters.to_string(),
+            it.expired.to_string(),
         ]
     }));
-    output::table(&rows) + "\n\n"
+    let waits = facts.consumers.iter().filter_map(|it| {
+        let (time, cause) = (service_table::ago(0, it.wait_ms?), it.wait_cause.as_ref()?);
+        let line = format!("{} began to wait {time}: {cause}", it.name);
+        Some(format!("\n{}", output::printable(&line)))
+    });
+    output::table(&rows) + &String::from_iter(waits) + "\n\n"
 }
 
 /// Names a lease that a leader has lengthened, because its successor has to wait it out. Services do not depend on it.

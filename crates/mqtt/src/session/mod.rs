@@ -126,6 +126,8 @@ pub(crate) struct Session {
     clock: ProgressClock,
     /// How many publishes were encoded.
     published: u64,
+    /// The latest PUBACK said that its message matched no subscription.
+    was_unheard: bool,
     persistent: Option<Persistent>,
     /// The ids of unacknowledged messages that came with QoS 2.
     qos_2: HashSet<u16>,
@@ -204,6 +206,7 @@ impl Session {
             window: Window::new(),
             clock: ProgressClock::new(options),
             published: 0,
+            was_unheard: false,
             persistent: None,
             qos_2: HashSet::new(),
             is_resumed: false,
@@ -469,6 +472,7 @@ impl Session {
     }
 
     fn encode_acks(&mut self, link: &Link) -> Result<(), DisconnectReason> {
+        link.was_unheard.store(self.was_unheard, Ordering::Relaxed);
         let answered = self
             .in_flight
             .front()
@@ -561,10 +565,16 @@ impl Session {
                     duplicate,
                     properties,
                     packet_id,
+                    arrived: Instant::now(),
                 }));
                 Ok(())
             }
-            Received::PubAck { packet_id, refused } => {
+            Received::PubAck {
+                packet_id,
+                refused,
+                is_unheard,
+            } => {
+                self.was_unheard = is_unheard;
                 self.on_answer(Awaited::PubAck(packet_id));
                 let answered = self.in_flight.iter().position(|p| p.packet_id == packet_id);
                 let Some(publish) = answered.and_then(|at| self.in_flight.remove(at)) else {

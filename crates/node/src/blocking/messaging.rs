@@ -221,6 +221,12 @@ impl Output {
         self.1.block_on(self.0.reply(request, payload))
     }
 
+    /// Returns the error by which the handler says that it [cannot take its messages now](messaging::Output::not_now).
+    #[must_use = "return this error from the handler"]
+    pub fn not_now(&self, cause: impl Display) -> Error {
+        self.0.not_now(cause)
+    }
+
     /// Returns whether the consumer still has its connection and the lead. Check it between the steps of long work.
     pub fn is_active(&self) -> bool {
         self.0.is_active()

@@ -6,8 +6,9 @@
 
 use std::collections::HashMap;
 use std::fmt::Display;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, MutexGuard};
 
+use replica::consumer::BatchSize;
 use replica::{Action, ConsumerProgress, KeyRange, Step, Transaction};
 
 use super::traits::BrokerTraits;
@@ -47,6 +48,8 @@ impl RaftNode {
     /// shutdown inside the handler. After that time, or if the lease ends, the handler is dropped at its next `.await`,
     /// with a warning. See [`Message::redelivered`] for the ways in which a message can come twice.
     ///
+    /// A message whose [expiry](super::Properties::expiry_seconds) passes before its call is skipped, and counted.
+    ///
     /// The broker collects messages from the moment that a leader first subscribes, so a consumer gets no retained
     /// messages from before. It buffers 32 MiB, and about as much again in a batch, and leaves the rest at the broker.
     /// `docs/messaging.md` lists the limits of brokers, above all the length of their queues.
@@ -74,7 +77,8 @@ impl RaftNode {
     /// # Errors
     ///
     /// Returns the handler's error. The node then [gives up the lead](Self::try_lead), and the next leader gets
-    /// **the same message**. So return `Ok` for a message that no node could handle. A panic also gives up the lead.
+    /// **the same message**. So return `Ok` for a message that no node could handle, and [`Output::not_now`] for a fault
+    /// that will pass. A panic also gives up the lead.
     ///
     /// Also fails if the node has several brokers, or if the broker refuses the connection, a filter or a publish.
     pub async fn consume<E>(
@@ -116,7 +120,8 @@ impl RaftNode {
     }
 
     /// Like [`consume_with`](Self::consume_with), but passes all waiting messages to one call, up to
-    /// [a limit](ConsumeOptions::batch). They are acknowledged together. A batch is never empty, and does not wait to fill up.
+    /// [a limit](ConsumeOptions::batch). They are acknowledged together. A batch is never empty, and
+    /// waits to fill up only with [`batch_wait`](ConsumeOptions::batch_wait).
     ///
     /// ```no_run
     /// # use raft_over_mqtt::messaging::ConsumeOptions;
@@ -199,6 +204,14 @@ pub(super) struct Consumer {
     pub(super) own_topic: String,
     /// How often each kind of warning has occurred.
     warnings: Mutex<HashMap<&'static str, u64>>,
+    limits: Mutex<Limits>,
+}
+
+/// The sizes that a consumer has found by trying. They outlast its connections.
+pub(super) struct Limits {
+    pub(super) batch: BatchSize,
+    /// The most bytes of the next dead letter, after the broker has refused a larger one.
+    pub(super) letter: Option<usize>,
 }
 
 impl Consumer {
@@ -219,6 +232,10 @@ impl Consumer {
             node: node.clone(),
             name,
             filters,
+            limits: Mutex::new(Limits {
+                batch: BatchSize::new(options.limit()),
+                letter: None,
+            }),
             options,
             endpoint: Arc::clone(node.messaging().endpoint()),
             own_topic: format!("{}/rpc/{1}/{1}", node.topic_root(), node.name()),
@@ -280,6 +297,10 @@ impl Consumer {
         }
     }
 
+    pub(super) fn limits(&self) -> MutexGuard<'_, Limits> {
+        lock(&self.limits)
+    }
+
     pub(super) fn traits(&self) -> &BrokerTraits {
         &self.endpoint.traits
     }
@@ -295,8 +316,26 @@ impl Consumer {
     pub(super) fn on_handled(&self, count: usize) {
         self.update(|it| {
             (it.step, it.handled_at) = (Step::Waiting, Some(clock::now()));
-            it.handled += count as u64;
+            (it.handled, it.wait) = (it.handled + count as u64, None);
         });
+    }
+
+    pub(super) fn on_not_now(&self, cause: &str) {
+        let mut is_new = false;
+        self.update(|it| {
+            is_new = it.wait.is_none();
+            let since = it.wait.take().map_or_else(clock::now, |(since, _)| since);
+            (it.step, it.wait) = (Step::Waiting, Some((since, cause.into())));
+        });
+        if is_new {
+            self.warn(&format!(
+                "waiting, since the handler cannot take messages now: {cause}"
+            ));
+        }
+    }
+
+    pub(super) fn end_wait(&self) {
+        self.update(|it| it.wait = None);
     }
 
     /// Lets another node go first for a while.
@@ -337,15 +376,26 @@ impl Consumer {
 
     /// Logs the 1st, 10th, 100th and so on of each kind of warning.
     pub(super) fn warn_rarely(&self, kind: &'static str, text: impl FnOnce() -> String) {
+        if let Some(text) = self.rarely(kind, text) {
+            self.warn(&text);
+        }
+    }
+
+    pub(super) fn info_rarely(&self, kind: &'static str, text: impl FnOnce() -> String) {
+        if let Some(text) = self.rarely(kind, text) {
+            self.info(&text);
+        }
+    }
+
+    fn rarely(&self, kind: &'static str, text: impl FnOnce() -> String) -> Option<String> {
         let count = *lock(&self.warnings)
             .entry(kind)
             .and_modify(|count| *count += 1)
             .or_insert(1);
-        if count == 1 {
-            self.warn(&text());
-        } else if count == 10_u64.pow(count.ilog10()) {
-            self.warn(&format!("{} ({count} times so far)", text()));
-        }
+        (count == 10_u64.pow(count.ilog10())).then(|| match count {
+            1 => text(),
+            _ => format!("{} ({count} times so far)", text()),
+        })
     }
 }
 

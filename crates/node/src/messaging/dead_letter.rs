@@ -1,88 +1,151 @@
-//! Stores the attempts at a failing message, and publishes it on the dead-letter topic after the last.
+//! Writes the dead letter of a message that was given up.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use replica::consumer::{Attempt, Attempts};
-use replica::{Action, KeyRange, Transaction};
-use serde_json::json;
+use mqtt::Properties;
+use replica::consumer::Attempt;
+use serde::Deserialize;
+use serde_json::{Value, json};
 
-use super::consumer::Consumer;
-use super::exact::settled;
-use super::{Message, MessagingError, Output};
-use crate::error::{Error, Result};
+use super::Message;
 
-const KEY: &str = "attempt";
+/// A collector of dead letters may have its own. Any further generation could circle between consumers for ever.
+const MAX_GENERATION: u32 = 2;
 
-#[derive(Default)]
-pub(super) struct StoredAttempts {
-    pub(super) attempts: Attempts,
-    stored: Option<Attempt>,
+/// The fields by which a payload is known to be a dead letter.
+#[derive(Deserialize)]
+#[expect(dead_code, reason = "they only have to be present")]
+struct Signature {
+    attempts: u32,
+    cause: String,
+    consumer: String,
+    generation: Option<u32>,
 }
 
-impl StoredAttempts {
-    pub(super) async fn load(consumer: &Consumer, out: &Output) -> Result<StoredAttempts> {
-        let record = out.kv().get(consumer.subkey(KEY)).await?;
-        let stored: Option<Attempt> = record.and_then(|it| serde_json::from_slice(&it.value).ok());
-        Ok(StoredAttempts {
-            attempts: Attempts::resume(stored.clone()),
-            stored,
-        })
+pub(super) struct Letter<'a> {
+    pub(super) message: &'a Message,
+    pub(super) attempt: &'a Attempt,
+    pub(super) consumer: &'a str,
+    pub(super) node: &'a str,
+}
+
+impl Letter<'_> {
+    pub(super) fn cause(&self) -> &str {
+        let cause = self.attempt.cause.as_deref();
+        cause.unwrap_or("the process or its connection ended during the call")
     }
 
-    /// Returns the action that deletes the stored record, for the transaction that commits its message.
-    pub(super) fn deletion(&self, consumer: &Consumer) -> Option<Action> {
-        self.stored
-            .as_ref()
-            .map(|_| Action::Delete(KeyRange::Key(consumer.subkey(KEY).into())))
-    }
-
-    pub(super) fn on_deleted(&mut self) {
-        self.stored = None;
-    }
-
-    /// Stores the record if it has changed.
-    pub(super) async fn save(&mut self, consumer: &Consumer, out: &Output) -> Result<()> {
-        if self.stored == self.attempts.record {
-            return Ok(());
+    /// Returns the JSON, shortened to `max` bytes if that is possible. Returns `None` after the last generation.
+    pub(super) fn text(&self, max: usize) -> Option<String> {
+        let parent = serde_json::from_slice::<Signature>(&self.message.payload).ok();
+        let generation = parent.map_or(1, |it| it.generation.unwrap_or(1).saturating_add(1));
+        if generation > MAX_GENERATION {
+            return None;
         }
-        let action = match &self.attempts.record {
-            Some(it) => Action::put(
-                consumer.subkey(KEY),
-                serde_json::to_vec(it).expect("an attempt is plain data"),
-            ),
-            None => Action::Delete(KeyRange::Key(consumer.subkey(KEY).into())),
+        let mut cut: Option<usize> = None;
+        loop {
+            let text = self.json(generation, cut).to_string();
+            if text.len() <= max || cut == Some(0) {
+                return Some(text);
+            }
+            cut = Some(cut.unwrap_or(max) * 3 / 4);
+        }
+    }
+
+    /// With `cut`, no part has more than that many bytes.
+    fn json(&self, generation: u32, cut: Option<usize>) -> Value {
+        let (Message { topic, payload, .. }, max) = (self.message, cut.unwrap_or(usize::MAX));
+        let start = |text: &str| Value::from(&text[..text.floor_char_boundary(max)]);
+        let mut letter = json!({
+            "topic": start(topic),
+            "cause": start(self.cause()),
+            "attempts": self.attempt.count,
+            "consumer": self.consumer,
+            "node": self.node,
+        });
+        match str::from_utf8(payload) {
+            Ok(text) => letter["payload"] = start(text),
+            Err(_) => {
+                letter["payload_base64"] = BASE64.encode(&payload[..payload.len().min(max)]).into()
+            }
+        }
+        if let Some(it) =
+            properties(&self.message.properties).filter(|it| it.to_string().len() <= max)
+        {
+            letter["properties"] = it;
+        }
+        if generation > 1 {
+            letter["generation"] = generation.into();
+        }
+        if cut.is_some() {
+            (letter["shortened"], letter["payload_bytes"]) = (true.into(), payload.len().into());
+        }
+        letter
+    }
+}
+
+/// They are not the letter's own, because it would then expire, and be taken for a request.
+fn properties(it: &Properties) -> Option<Value> {
+    let mut all = json!({
+        "response_topic": it.response_topic,
+        "correlation_data_base64": it.correlation_data.as_ref().map(|it| BASE64.encode(it)),
+        "content_type": it.content_type,
+        "expiry_seconds": it.expiry_seconds,
+        "user_properties": Some(&it.user_properties).filter(|it| !it.is_empty()),
+    });
+    all.as_object_mut()?.retain(|_, value| !value.is_null());
+    (*it != Properties::default()).then_some(all)
+}
+
+#[cfg(test)]
+mod tests {
+    use replica::consumer::Attempts;
+
+    use super::*;
+
+    fn letter(payload: &[u8], max: usize) -> Option<String> {
+        let mut attempts = Attempts::default();
+        attempts.on_failure(0, 1, &"é".repeat(500));
+        let message = Message {
+            topic: "in".to_owned(),
+            payload: payload.to_vec().into(),
+            qos: mqtt::Qos::AtLeastOnce,
+            retained: false,
+            redelivered: false,
+            properties: Properties {
+                content_type: Some("text/".repeat(100)),
+                ..Properties::default()
+            },
+            waited: std::time::Duration::ZERO,
         };
-        Box::pin(out.kv().transact(Transaction::of([action]))).await?;
-        self.stored.clone_from(&self.attempts.record);
-        Ok(())
+        let letter = Letter {
+            message: &message,
+            attempt: &attempts.record?,
+            consumer: "test",
+            node: "a",
+        };
+        letter.text(max)
     }
-}
 
-/// Publishes a dead letter, and waits until the broker has accepted it.
-pub(super) async fn publish(
-    consumer: &Consumer,
-    out: &Output,
-    topic: &str,
-    message: &Message,
-    attempt: &Attempt,
-) -> Result<()> {
-    let Attempt { count, cause, .. } = attempt;
-    let cause = cause
-        .as_deref()
-        .unwrap_or("the process or its connection ended during the call");
-    let mut letter = json!({ "topic": message.topic, "cause": cause, "attempts": count, "consumer": consumer.name, "node": consumer.node.name() });
-    match str::from_utf8(&message.payload) {
-        Ok(text) => letter["payload"] = text.into(),
-        Err(_) => letter["payload_base64"] = BASE64.encode(&message.payload).into(),
-    }
-    match out.publish(topic, letter.to_string()).await {
-        // The payload alone has passed the broker before.
-        Err(Error::Messaging(MessagingError::TooLarge { .. })) => {
-            out.publish(topic, &message.payload).await?
+    #[test]
+    fn a_letter_is_cut_to_any_limit_and_says_so() {
+        for payload in ["\u{1}€\"".repeat(2_000).into_bytes(), vec![0xff; 10_000]] {
+            for max in [200, 1_000, 10_001] {
+                let text = letter(&payload, max).unwrap();
+                let json: Value = serde_json::from_str(&text).unwrap();
+                assert!((max / 2..=max).contains(&text.len()), "{max}: {text}");
+                assert_eq!(json["shortened"], true);
+                assert_eq!(json["payload_bytes"], payload.len());
+                assert_eq!(json["properties"].is_object(), max > 1_000);
+            }
         }
-        published => published?,
     }
-    settled(out).await?;
-    consumer.warn(&format!("gave up the message on {:?} after {count} attempts, and published it on {topic:?}: {cause}", message.topic));
-    Ok(())
+
+    #[test]
+    fn the_letter_of_a_letter_is_the_last() {
+        let first = letter(b"n/a", usize::MAX).unwrap();
+        let second = letter(first.as_bytes(), usize::MAX).unwrap();
+        assert!(second.contains("\"generation\":2"));
+        assert_eq!(letter(second.as_bytes(), usize::MAX), None);
+    }
 }

@@ -2,13 +2,14 @@
 
 use std::fmt::Display;
 use std::sync::Arc;
-use std::time::Duration;
 
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
+use super::call_watch::Excuse;
 use super::consumer::Consumer;
 use super::inbox::Inbox;
-use super::{Message, MessagingError, Output};
+use super::window::{Call, Setback};
+use super::{Message, Output};
 use crate::error::Error;
 use crate::handle::lead::unless_closed;
 use crate::handle::leadership::Leadership;
@@ -52,55 +53,36 @@ async fn handle<T, E: From<Error> + Display>(
     argument: fn(Vec<Message>) -> T,
     handler: &mut impl AsyncFnMut(T, Output) -> Result<(), E>,
 ) -> Result<(), E> {
-    while let Some(window) = inbox.next(leadership).await? {
-        let Some(call) = consumer
-            .unless_interrupted(window.begin(consumer).await, &window.out)?
-            .flatten()
+    while let Some((window, losses)) = inbox.next(leadership).await? {
+        let begun = window.begin(consumer, losses).await;
+        let Some((call, messages)) = consumer.unless_interrupted(begun, &window.out)?.flatten()
         else {
             continue;
         };
-        let messages = window.messages(&call);
         let mut running = Running {
             consumer,
             count: messages.len(),
             first: messages.first().cloned(),
         };
-        let result = within(
-            consumer.options.timeout,
-            handler(argument(messages), call.out.clone()),
-        )
-        .await;
-        let mut cause = running.judge(result, &call.out)?;
+        let handling = handler(argument(messages), call.out.clone());
+        let result = call.watch.within(consumer.options.timeout, handling).await;
+        let mut setback = running.judge(result, &call)?;
         if !call.out.is_active() {
             continue;
         }
-        if cause.is_none() {
-            let completed =
-                consumer.unless_interrupted(window.complete(consumer, &call).await, &call.out);
-            cause = running.judge(completed.map(drop), &call.out)?;
+        if setback.is_none() {
+            let completed = window.complete(consumer, losses, &call).await;
+            let completed = consumer.unless_interrupted(completed, &call.out);
+            setback = running.judge(completed.map(drop), &call)?;
         }
         running.first = None;
-        if let Some(cause) = cause {
+        if let Some(setback) = setback {
             let pause = consumer
-                .unless_interrupted(window.retry(consumer, &call, &cause).await, &call.out)?;
+                .unless_interrupted(window.retry(consumer, &call, setback).await, &call.out)?;
             let _ = timeout(pause.unwrap_or_default(), leadership.stop_requested()).await;
         }
     }
     Ok(())
-}
-
-async fn within<E: From<Error>>(
-    limit: Option<Duration>,
-    call: impl Future<Output = Result<(), E>>,
-) -> Result<(), E> {
-    let Some(limit) = limit else {
-        return call.await;
-    };
-    let started = Instant::now();
-    match timeout(limit, call).await {
-        Ok(result) if started.elapsed() < limit => result,
-        _ => Err(Error::from(MessagingError::HandlerTimedOut(limit)).into()),
-    }
 }
 
 /// Names the messages of a call in the log unless it succeeds.
@@ -111,24 +93,36 @@ struct Running<'a> {
 }
 
 impl Running<'_> {
-    /// Logs a failure. Returns its text if the consumer goes on, and the error itself if that ends the consumer.
+    /// Logs an error. Returns what follows from it if the consumer goes on, and the error itself if that ends the consumer.
     fn judge<E: Display>(
         &mut self,
         result: Result<(), E>,
-        out: &Output,
-    ) -> Result<Option<String>, E> {
+        call: &Call,
+    ) -> Result<Option<Setback>, E> {
+        let excuse = call.watch.take_excuse();
         let Err(error) = result else { return Ok(None) };
-        if !out.is_active() {
-            self.consumer.warn(&format!(
-                "the handler failed after it was interrupted: {error}"
-            ));
-        } else if self.consumer.options.dead_letter.is_some() {
-            self.report(&error);
-        } else {
-            self.report(&format!("{error}. The next leader gets it again; to skip such a message, let the handler succeed or set a dead-letter topic"));
-            return Err(error);
+        let cause = format!("{error:#}");
+        match excuse {
+            Some(Excuse::TooLarge) if call.count > 1 => {
+                self.consumer.info_rarely("split", || {
+                    format!(
+                        "a batch of {} exceeds a limit, so it is split: {cause}",
+                        call.count
+                    )
+                });
+                return Ok(excuse.map(Setback::Excused));
+            }
+            Some(Excuse::NotNow(_)) => return Ok(excuse.map(Setback::Excused)),
+            _ if !call.out.is_active() => self.consumer.warn(&format!(
+                "the handler failed after it was interrupted: {cause}"
+            )),
+            _ if self.consumer.options.dead_letter.is_some() => self.report(&cause),
+            _ => {
+                self.report(&format!("{cause}. The next leader gets it again; to skip such a message, let the handler succeed or set a dead-letter topic"));
+                return Err(error);
+            }
         }
-        Ok(Some(error.to_string()))
+        Ok(Some(Setback::Failed(cause)))
     }
 
     fn report(&mut self, error: &dyn Display) {

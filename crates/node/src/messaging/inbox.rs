@@ -16,15 +16,15 @@ use std::time::Duration;
 use mqtt::{DisconnectReason, Event, Events, Incoming, Persistence, Qos, SessionSetup, rt};
 use replica::Step;
 use tokio::runtime::Handle;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::consumer::Consumer;
-use super::dead_letter::StoredAttempts;
 use super::exact::{Exact, STAMP, settled};
 use super::idle_check::{IdleAction, IdleCheck};
 use super::loss_watch::LossWatch;
 use super::message::call_error;
 use super::recorded_filters::RecordedFilters;
+use super::stored_attempts::StoredAttempts;
 use super::time_slice::TimeSlice;
 use super::traits::BrokerTraits;
 use super::window::Window;
@@ -102,7 +102,7 @@ impl<'a> Inbox<'a> {
     pub(super) async fn next(
         &mut self,
         leadership: &Arc<Leadership>,
-    ) -> Result<Option<&mut Window>> {
+    ) -> Result<Option<(&mut Window, &mut LossWatch<'a>)>> {
         if leadership.is_stop_requested() {
             return Ok(None);
         }
@@ -115,12 +115,13 @@ impl<'a> Inbox<'a> {
             .connection
             .as_mut()
             .filter(|_| !leadership.is_stop_requested());
-        Ok(connection.map(|it| &mut it.window))
+        Ok(connection.map(|it| (&mut it.window, &mut self.losses)))
     }
 
     /// Ends this leader's turn.
     pub(super) async fn finish(&mut self) {
         self.consumer.set_step(Step::Connecting);
+        self.consumer.end_wait();
         if let Some(connection) = &mut self.connection {
             // The successor could not see a gap before its first message. An inactive connection has discarded some.
             if connection.window.out.is_active()
@@ -161,8 +162,7 @@ impl<'a> Inbox<'a> {
                 continue;
             }
             let event = if out.is_active() && !connection.window.is_empty() {
-                let has_room = !connection.window.is_full(self.consumer.options.limit());
-                match has_room.then(|| connection.events.try_next()).flatten() {
+                match connection.next_for_batch(self.consumer).await {
                     None => return Ok(()),
                     event => event,
                 }
@@ -250,7 +250,7 @@ impl<'a> Inbox<'a> {
                 message.topic
             ));
         }
-        let packet_id = message.packet_id;
+        let (packet_id, arrived) = (message.packet_id, message.arrived);
         self.losses
             .on_message(&message.topic, packet_id, message.duplicate);
         let is_wanted = self.is_wanted(&message, out).await;
@@ -265,7 +265,7 @@ impl<'a> Inbox<'a> {
         self.consumer
             .unless_interrupted(window.expire_receipt(self.consumer, packet_id).await, out)?;
         match is_wanted {
-            true => window.push(Message::new(message), packet_id),
+            true => window.push(Message::new(message), packet_id, arrived),
             false => window.skip(packet_id),
         }
         Ok(())
@@ -335,7 +335,7 @@ impl<'a> Inbox<'a> {
         if options.dead_letter.is_some() {
             let stored = window
                 .attempts
-                .insert(StoredAttempts::load(consumer, &out).await?);
+                .insert(StoredAttempts::load(consumer, &out.kv()).await?);
             if let Some((record, refusal)) =
                 stored.attempts.record.as_mut().zip(self.refusal.take())
             {
@@ -351,11 +351,19 @@ impl<'a> Inbox<'a> {
         if options.retained && !self.has_begun {
             // After the SUBACK, so that no update falls between the two.
             publisher.flushed_unless_ended().await;
-            let retained = consumer
-                .read_retained()
-                .await
-                .ok_or(MessagingError::Interrupted)?;
-            retained.into_iter().for_each(|it| window.push(it, None));
+            let pass = async {
+                match options.dead_letter {
+                    Some(_) => StoredAttempts::begin_pass(consumer, &out.kv())
+                        .await
+                        .map(Some),
+                    None => Ok(None),
+                }
+            };
+            let (retained, pass) = tokio::join!(consumer.read_retained(), pass);
+            let retained = retained.ok_or(MessagingError::Interrupted)?;
+            window
+                .push_retained(retained, Instant::now(), pass?)
+                .await?;
         }
         if options.retain_as_published && !publisher.is_v5() {
             consumer.warn_rarely("retain", || {
@@ -454,6 +462,10 @@ impl<'a> Inbox<'a> {
                     format!("the broker did not take a message on {topic:?}: {answer}")
                 });
             }
+            Event::PublishRefused { answer, .. } if answer.is_too_large() && self.shrink() => {
+                // Further refusals on this connection are for the same reason.
+                (self.connection, self.hang_ups) = (None, 1);
+            }
             Event::PublishRefused { topic, answer } => {
                 let options = &self.consumer.options;
                 let is_own = options.own_topics().any(|it| **it == *topic) || *topic == self.consumer.topic(STAMP);
@@ -469,8 +481,13 @@ impl<'a> Inbox<'a> {
         Ok(())
     }
 
+    fn shrink(&self) -> bool {
+        let connection = self.connection.as_ref();
+        connection.is_some_and(|it| it.window.shrink(self.consumer))
+    }
+
     fn on_disconnected(&mut self, reason: &DisconnectReason) -> Result<()> {
-        let was_stuck = self.connection.take().is_some_and(|it| {
+        let was_stuck = self.connection.as_ref().is_some_and(|it| {
             let has_acked_nothing = it.awaits_ack && it.window.out.publisher().sent_acks() == 0;
             it.granted < self.consumer.filters.len() || has_acked_nothing
         });
@@ -480,11 +497,13 @@ impl<'a> Inbox<'a> {
                 | DisconnectReason::Protocol { .. }
                 | DisconnectReason::PacketTooLarge { .. }
         );
-        self.hang_ups = if was_stuck && has_hung_up {
+        // Some brokers hang up on a packet that is too large. Once is not enough to tell that from a broken link.
+        self.hang_ups = if was_stuck && has_hung_up && !(self.hang_ups > 1 && self.shrink()) {
             self.hang_ups + 1
         } else {
             1
         };
+        self.connection = None;
         let attempts = self
             .consumer
             .options
@@ -553,6 +572,21 @@ async fn report_unreachable(consumer: &Consumer) -> Infallible {
 }
 
 impl Connection {
+    /// Returns the next event, or `None` if the handler is to be called with the messages so far.
+    async fn next_for_batch(&mut self, consumer: &Consumer) -> Option<Event> {
+        if self.window.is_full(consumer) {
+            return None;
+        }
+        if let Some(event) = self.events.try_next() {
+            return Some(event);
+        }
+        let patience = self.window.patience(consumer.options.batch_wait);
+        if patience.is_zero() || self.has_overflowed {
+            return None;
+        }
+        timeout(patience, self.events.next()).await.ok()?
+    }
+
     /// Returns the next event, or `None` after a pause.
     async fn next_event(&mut self, consumer: &Consumer) -> Result<Option<Event>> {
         if let Some(event) = self.events.try_next() {
@@ -566,6 +600,8 @@ impl Connection {
             consumer.set_step(Step::Unreachable);
         } else if self.granted == consumer.filters.len() {
             consumer.set_step(Step::Waiting);
+            // The messages that the handler was waiting with have expired.
+            consumer.end_wait();
         }
         Ok(None)
     }

@@ -152,6 +152,23 @@ impl<'a> LossWatch<'a> {
         self.show();
     }
 
+    pub(super) fn on_dead_letter(&mut self) {
+        self.losses.dead_letters += 1;
+        self.is_unsaved = true;
+        self.show();
+    }
+
+    pub(super) fn on_expired(&mut self, count: usize) {
+        if count > 0 {
+            self.losses.expired += count as u64;
+            self.is_unsaved = true;
+            self.show();
+            self.consumer.warn_rarely("expired", || {
+                "skipped messages that had expired while they waited for the handler".to_owned()
+            });
+        }
+    }
+
     /// No message has come for a while. Sends a marker if a burst has ended.
     pub(super) fn on_pause(&mut self, publisher: &Publisher) {
         let traits = self.consumer.traits();
@@ -215,7 +232,9 @@ impl<'a> LossWatch<'a> {
 
     fn show(&self) {
         let until = clock::now() + self.losses.shown_for(wall_clock());
-        self.consumer
-            .update(|it| (it.lost, it.loss_shown_until) = (self.losses.total, until));
+        self.consumer.update(|it| {
+            (it.lost, it.loss_shown_until) = (self.losses.total, until);
+            (it.dead_letters, it.expired) = (self.losses.dead_letters, self.losses.expired);
+        });
     }
 }

@@ -36,8 +36,13 @@ pub struct Message {
     ///
     /// Only an id in the message itself reveals all of these.
     pub redelivered: bool,
-    /// The properties of MQTT 5.
+    /// The properties of MQTT 5. In a consumer, `expiry_seconds` is the time that was left when the call began.
     pub properties: Properties,
+    /// How long the message had waited in this consumer when the call began, including earlier calls that failed.
+    ///
+    /// The message can be much older, because MQTT does not tell how long the broker has kept it, as in a failover.
+    /// To rule out a late command, publish it with an expiry. In a [`Subscription`](super::Subscription) this is zero.
+    pub waited: Duration,
 }
 
 impl Message {
@@ -82,6 +87,7 @@ impl Message {
             retained: incoming.retained,
             redelivered: incoming.duplicate,
             properties: incoming.properties,
+            waited: Duration::ZERO,
         }
     }
 }
@@ -157,7 +163,15 @@ pub enum MessagingError {
     /// A call of a consumer's handler took longer than [`ConsumeOptions::timeout`](super::ConsumeOptions::timeout).
     #[error("the handler did not finish within its timeout of {0:?}")]
     HandlerTimedOut(Duration),
+    /// A consumer's handler cannot take its messages now. See [`Output::not_now`](super::Output::not_now).
+    #[error(transparent)]
+    NotNow(NotNow),
 }
+
+/// The error of [`Output::not_now`](super::Output::not_now).
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("not now: {0}")]
+pub struct NotNow(pub(super) String);
 
 impl MessagingError {
     pub(crate) fn kind(&self) -> ErrorKind {
@@ -167,6 +181,7 @@ impl MessagingError {
             Self::Refused { .. } | Self::OneConnection(_) => ErrorKind::Refused,
             Self::Unacknowledged(_) | Self::HandlerTimedOut(_) => ErrorKind::Unknown,
             Self::Interrupted => ErrorKind::Broker,
+            Self::NotNow(_) => ErrorKind::NotYet,
         }
     }
 }

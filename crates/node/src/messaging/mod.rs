@@ -75,6 +75,7 @@
 //! }
 //! ```
 
+mod call_watch;
 mod client;
 mod connection;
 mod consumer;
@@ -91,9 +92,11 @@ mod options;
 mod output;
 mod recorded_filters;
 mod retained;
+mod stored_attempts;
 mod subscription;
 mod time_slice;
 mod traits;
+mod waiting;
 mod will;
 mod window;
 
@@ -102,9 +105,10 @@ pub use mqtt::{Properties, Qos};
 #[doc(inline)]
 pub use replica::ConsumerStatus;
 
+pub(crate) use self::call_watch::CallWatch;
 pub use self::client::Messaging;
 pub(crate) use self::endpoint::Endpoint;
-pub use self::message::{Message, MessagingError, PublishOptions};
+pub use self::message::{Message, MessagingError, NotNow, PublishOptions};
 pub use self::options::ConsumeOptions;
 pub use self::output::Output;
 pub use self::subscription::Subscription;

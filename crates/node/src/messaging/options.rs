@@ -15,6 +15,7 @@ const MAX_EXACT_BATCH: usize = 1_000;
 #[must_use]
 pub struct ConsumeOptions {
     pub(super) batch: Option<usize>,
+    pub(super) batch_wait: Duration,
     pub(super) is_exact: bool,
     pub(super) timeout: Option<Duration>,
     pub(super) dead_letter: Option<(String, u32)>,
@@ -27,9 +28,20 @@ impl ConsumeOptions {
     /// Sets the most messages in one call of [`consume_batches`](crate::RaftNode::consume_batches). The default is 100,
     /// and the maximum 8,192, or 1,000 with [`exactly_once`](Self::exactly_once).
     ///
+    /// A batch that exceeds the [`timeout`](Self::timeout), or the size of a commit or of a publish, is split and tried
+    /// again. That is no failure of the handler.
+    ///
     /// With MQTT 3.1.1 the broker limits a batch too, Mosquitto by `max_inflight_messages`.
     pub fn batch(mut self, limit: usize) -> ConsumeOptions {
         self.batch = Some(limit);
+        self
+    }
+
+    /// Lets a batch that is not full wait for further messages, until its oldest has waited this long. The default is zero.
+    ///
+    /// A message with an expiry waits for at most half of it. If the broker limits the batch, each one waits the full time.
+    pub fn batch_wait(mut self, time: Duration) -> ConsumeOptions {
+        self.batch_wait = time;
         self
     }
 
@@ -63,7 +75,11 @@ impl ConsumeOptions {
         self
     }
 
-    /// Limits each call of the handler. A call that takes longer is cancelled and counts as failed.
+    /// Limits each call of the handler. A call that takes longer is cancelled. A batch is then split, and a single
+    /// message counts as failed.
+    ///
+    /// The time in which the handler waits for the cluster or the broker, through its [`Output`](super::Output), does
+    /// not count.
     ///
     /// By default a handler may wait for ever, and is only reported as stuck after the node's
     /// [`stall_timeout`](crate::NodeBuilder::stall_timeout). A handler that blocks its thread fails only when it returns.
@@ -74,17 +90,26 @@ impl ConsumeOptions {
 
     /// Retries a message that fails, and after so many `attempts` publishes it on `topic` and goes on.
     ///
-    /// Errors, timeouts, refused publishes and crashes all count, on whichever node. The pause between attempts doubles
-    /// from 250 ms to 4 s. The messages of a failed batch are retried one by one. The first crash or refused publish
-    /// may go uncounted, and for a message from [`retained`](Self::retained) all do. A process that keeps crashing for
-    /// another reason can turn good messages into dead letters.
+    /// Errors, timeouts, refused publishes and crashes all count, on whichever node, but [not now](super::Output::not_now)
+    /// does not. The pause between attempts doubles from 250 ms to 4 s. A failed batch is retried whole and then by
+    /// halves, and only a call with one message is an attempt. The first crash or refused publish may go uncounted. A
+    /// process that keeps crashing for another reason can turn good messages into dead letters.
     ///
     /// After two dead letters in a row, or 8 s of attempts at one message, another node gets the lead if it has not
-    /// failed lately. The consumer still fails if the broker refuses its connection, a filter or a dead letter.
+    /// failed lately. The consumer still fails if the broker forbids its connection, a filter or the dead-letter topic.
     ///
-    /// The dead letter is JSON with `topic`, `payload`, `cause`, `attempts`, `consumer` and `node`. A payload that is
-    /// not UTF-8 is in `payload_base64` instead. If the JSON would exceed the limit that the broker announces, the
-    /// payload is published alone.
+    /// The dead letter is a JSON object:
+    ///
+    /// | field | contents |
+    /// |---|---|
+    /// | `topic`, `payload` | The message. A payload that is not UTF-8 is in `payload_base64` instead. |
+    /// | `properties` | Those of `response_topic`, `correlation_data_base64`, `content_type`, `expiry_seconds` and `user_properties` that it has. |
+    /// | `cause` | The last error in the format `{:#}`, in which `anyhow` and `eyre` show the whole chain of causes. |
+    /// | `attempts`, `consumer`, `node` | How often the message was tried, and who gave it up. |
+    /// | `shortened`, `payload_bytes` | `true` and the payload's full size, if the letter was cut to fit the broker's limit. |
+    /// | `generation` | 2 if the message was itself a dead letter. If such a letter fails in turn, it is dropped and counts as lost. |
+    ///
+    /// With MQTT 3.1.1, Mosquitto drops a letter above its `message_size_limit` without telling. Use `max_packet_size` there.
     pub fn dead_letter(mut self, topic: impl Into<String>, attempts: u32) -> ConsumeOptions {
         self.dead_letter = Some((topic.into(), attempts));
         self

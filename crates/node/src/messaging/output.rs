@@ -1,5 +1,6 @@
 //! What a consumer's handler publishes with.
 
+use std::fmt::Display;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
@@ -7,8 +8,11 @@ use bytes::Bytes;
 use mqtt::{Properties, PublishError, Publisher};
 use tokio::sync::Mutex;
 
-use super::message::{Message, MessagingError, PublishOptions, call_error, check_characters};
-use crate::error::Result;
+use super::call_watch::{CallWatch, Pause};
+use super::message::{
+    Message, MessagingError, NotNow, PublishOptions, call_error, check_characters,
+};
+use crate::error::{Error, Result};
 use crate::handle::leadership::Leadership;
 use crate::state::kv::Kv;
 use crate::state::staged::Staged;
@@ -18,7 +22,12 @@ use crate::state::staged::Staged;
 /// It uses the consumer's connection, which the broker closes when the next leader connects. A former leader's message
 /// therefore never follows one of its successor.
 #[derive(Clone, Debug)]
-pub struct Output(Arc<Inner>, pub(super) Option<Arc<Staged>>);
+pub struct Output {
+    connection: Arc<Inner>,
+    /// The parts that belong to one call of the handler.
+    watch: Option<Arc<CallWatch>>,
+    pub(super) staged: Option<Arc<Staged>>,
+}
 
 #[derive(Debug)]
 struct Inner {
@@ -86,7 +95,7 @@ impl Output {
         properties.texts().try_for_each(check_characters)?;
         let (topic, payload) = (topic.as_ref(), Bytes::copy_from_slice(payload.as_ref()));
         check_characters(topic)?;
-        let (publisher, _turn) = (self.publisher(), self.0.turn.lock().await);
+        let (publisher, _turn) = (self.publisher(), self.connection.turn.lock().await);
         while self.is_active() {
             match publisher.publish_with(
                 topic,
@@ -95,36 +104,82 @@ impl Output {
                 options.retain,
                 properties.clone(),
             ) {
-                Err(PublishError::Full) => publisher.room().await,
+                Err(PublishError::Full) => {
+                    let _pause = self.pause_timeout();
+                    publisher.room().await;
+                }
                 Err(PublishError::Disconnected) => break,
-                done => return done.map_err(|error| call_error(error.into(), topic)),
+                done => return done.map_err(|error| self.noted(call_error(error.into(), topic))),
             }
         }
         Err(MessagingError::Interrupted.into())
     }
 
+    /// Returns the error by which a handler says that it cannot take its messages now, as while its database is down.
+    ///
+    /// The messages then come again, in order, after pauses that double from 250 ms to 4 s. That uses up no
+    /// [attempt](super::ConsumeOptions::dead_letter), `consume` does not end, and the node keeps the lead. The consumer's
+    /// state is `waiting`, and after ten seconds the verdict is not ok.
+    ///
+    /// ```no_run
+    /// # async fn insert(_: &[u8]) -> std::io::Result<()> { Ok(()) }
+    /// # async fn example(node: raft_over_mqtt::RaftNode) -> raft_over_mqtt::Result<()> {
+    /// node.consume("writer", ["sensors/#"], async |message, out| {
+    ///     insert(&message.payload).await.map_err(|error| out.not_now(error))
+    /// })
+    /// .await
+    /// # }
+    /// ```
+    ///
+    /// This marks the running call, so the handler may convert the error into any type. If it succeeds after all, the
+    /// mark has no effect.
+    #[must_use = "return this error from the handler"]
+    pub fn not_now(&self, cause: impl Display) -> Error {
+        self.noted(MessagingError::NotNow(NotNow(format!("{cause:#}"))).into())
+    }
+
+    fn noted(&self, error: Error) -> Error {
+        self.watch.iter().for_each(|it| it.note(&error));
+        error
+    }
+
+    pub(crate) fn pause_timeout(&self) -> Option<Pause> {
+        self.watch.as_ref().map(CallWatch::pause)
+    }
+
+    /// Returns the handle for one call of the handler.
+    pub(super) fn for_call(&self, watch: &Arc<CallWatch>) -> Output {
+        Output {
+            watch: Some(Arc::clone(watch)),
+            ..self.clone()
+        }
+    }
+
     /// Returns the leader's [fencing token](Leadership::token), for a database or device that the handler changes.
     pub fn token(&self) -> raft::LeadershipToken {
-        self.0.token
+        self.connection.token
     }
 
     /// Returns the cluster's keys. Writes are [refused once this leadership is over](Leadership::kv).
     ///
     /// With [`exactly_once`](super::ConsumeOptions::exactly_once) they take effect together, after the handler has returned.
     pub fn kv(&self) -> Kv {
-        let mut kv = self.0.kv.clone();
-        kv.staged.clone_from(&self.1);
+        let mut kv = self.connection.kv.clone();
+        kv.staged.clone_from(&self.staged);
+        kv.call.clone_from(&self.watch);
         kv
     }
 
     /// Gives up the connection. The next one delivers the unacknowledged messages again.
     pub(super) fn interrupt(&self) {
-        self.0.is_interrupted.store(true, Ordering::Relaxed);
+        self.connection
+            .is_interrupted
+            .store(true, Ordering::Relaxed);
     }
 
     pub(super) fn new(publisher: Publisher, leadership: &Arc<Leadership>) -> Output {
-        Output(
-            Arc::new(Inner {
+        Output {
+            connection: Arc::new(Inner {
                 publisher,
                 leadership: Arc::downgrade(leadership),
                 token: leadership.token(),
@@ -132,22 +187,27 @@ impl Output {
                 is_interrupted: AtomicBool::new(false),
                 turn: Mutex::new(()),
             }),
-            None,
-        )
+            watch: None,
+            staged: None,
+        }
     }
 
     pub(super) fn publisher(&self) -> &Publisher {
-        &self.0.publisher
+        &self.connection.publisher
     }
 
     /// Returns whether the consumer still has its connection and the lead. If not, the message will be delivered again.
     pub fn is_active(&self) -> bool {
         // A node that was frozen may take the session back from its successor. But this runs after the CONNACK: if the
         // lease still holds, any successor connects later, and thereby closes this connection.
-        let leads = self.0.leadership.upgrade().is_some_and(|it| it.is_held());
+        let leads = self
+            .connection
+            .leadership
+            .upgrade()
+            .is_some_and(|it| it.is_held());
         let is_usable = leads && self.publisher().epoch().is_some();
         !self
-            .0
+            .connection
             .is_interrupted
             .fetch_or(!is_usable, Ordering::Relaxed)
             && is_usable

@@ -10,44 +10,63 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mqtt::PACKET_OVERHEAD;
 use raft::Time;
-use replica::Step;
-use replica::consumer::{Judgement, Plan};
+use replica::consumer::{Attempt, Judgement, Plan, pause_after};
+use replica::{Step, Transaction};
+use tokio::time::Instant;
 
+use super::call_watch::{CallWatch, Excuse};
 use super::consumer::Consumer;
-use super::dead_letter::{self, StoredAttempts};
+use super::dead_letter::Letter;
 use super::exact::{Exact, settled};
+use super::loss_watch::LossWatch;
+use super::stored_attempts::StoredAttempts;
+use super::waiting::Waiting;
 use super::{BUFFER_BYTES, Message, Output};
 use crate::clock;
 use crate::error::Result;
 use crate::handle::builder::STALL_TIMEOUT;
 use crate::state::staged::Staged;
 
+/// A dead letter of this size is not refused for being too large.
+const SMALL_LETTER: usize = 256;
+
 pub(super) struct Window {
     pub(super) out: Output,
     waiting: VecDeque<Waiting>,
     bytes: usize,
+    /// How many of the oldest messages are from the option `retained`. They never share a call with the others.
+    retained: usize,
     pub(super) exact: Option<Exact>,
     pub(super) attempts: Option<StoredAttempts>,
+    retained_attempts: Option<StoredAttempts>,
     /// How many messages were given up since the last success.
     given_up: u32,
+    /// How many calls have answered "not now" at the oldest message.
+    waits: u32,
     /// When the first attempt at the oldest message began, and whether the node has backed off since.
     first_attempt: Option<(Time, bool)>,
-}
-
-struct Waiting {
-    message: Message,
-    packet_id: Option<u16>,
-    /// The ids of the skipped messages that came next. MQTT requires acknowledgements in order.
-    skipped: Vec<u16>,
+    largest_call: usize,
+    /// The size of a dead letter that the broker has not accepted yet.
+    letter_bytes: Option<usize>,
 }
 
 /// One call of the handler, with the oldest messages.
 pub(super) struct Call {
     pub(super) out: Output,
-    count: usize,
+    pub(super) watch: Arc<CallWatch>,
+    /// The number of messages. It includes the `expired` ones, since a receipt must have no gap.
+    pub(super) count: usize,
+    expired: usize,
     is_careful: bool,
     stamp: Option<u64>,
+}
+
+/// Why a call has to be repeated.
+pub(super) enum Setback {
+    Failed(String),
+    Excused(Excuse),
 }
 
 impl Window {
@@ -56,10 +75,15 @@ impl Window {
             out,
             waiting: VecDeque::new(),
             bytes: 0,
+            retained: 0,
             exact: None,
             attempts: None,
+            retained_attempts: None,
             given_up: 0,
+            waits: 0,
             first_attempt: None,
+            largest_call: 0,
+            letter_bytes: None,
         }
     }
 
@@ -67,12 +91,25 @@ impl Window {
         self.waiting.is_empty()
     }
 
-    pub(super) fn is_full(&self, limit: usize) -> bool {
-        self.waiting.len() >= limit || self.bytes >= BUFFER_BYTES
+    /// Whether the next call has no room for a further message.
+    pub(super) fn is_full(&self, consumer: &Consumer) -> bool {
+        self.waiting.len() >= consumer.limits().batch.limit()
+            || self.bytes >= BUFFER_BYTES
+            || self.retained > 0
+    }
+
+    /// How much longer the next call may wait for further messages.
+    pub(super) fn patience(&self, batch_wait: Duration) -> Duration {
+        if batch_wait.is_zero() {
+            return batch_wait;
+        }
+        let now = Instant::now();
+        let each = self.waiting.iter().map(|it| it.patience(batch_wait, now));
+        each.min().unwrap_or_default()
     }
 
     /// Adds a message for the handler, unless it has been committed before.
-    pub(super) fn push(&mut self, mut message: Message, packet_id: Option<u16>) {
+    pub(super) fn push(&mut self, mut message: Message, packet_id: Option<u16>, arrived: Instant) {
         if let Some((exact, id)) = self.exact.as_mut().zip(packet_id) {
             match exact
                 .receipts
@@ -88,7 +125,29 @@ impl Window {
             message,
             packet_id,
             skipped: Vec::new(),
+            arrived,
         });
+    }
+
+    /// Adds the retained messages to an empty window.
+    pub(super) async fn push_retained(
+        &mut self,
+        mut messages: Vec<Message>,
+        arrived: Instant,
+        mut attempts: Option<StoredAttempts>,
+    ) -> Result<()> {
+        if let Some(stored) = &mut attempts {
+            stored.arrange(&mut messages);
+            if messages.is_empty() {
+                stored.end_pass();
+                stored.save(&self.out.kv()).await?;
+            }
+        }
+        (self.retained, self.retained_attempts) = (messages.len(), attempts);
+        for message in messages {
+            self.push(message, None, arrived);
+        }
+        Ok(())
     }
 
     /// Acknowledges a message in its turn, without handling it.
@@ -113,8 +172,73 @@ impl Window {
         }
     }
 
-    /// Prepares the next call. Returns `None` if it has given up the oldest message instead.
-    pub(super) async fn begin(&mut self, consumer: &Consumer) -> Result<Option<Call>> {
+    /// The broker has not taken a publish, perhaps for its size. Returns whether the next connection will try a smaller one.
+    pub(super) fn shrink(&self, consumer: &Consumer) -> bool {
+        match self.letter_bytes {
+            Some(bytes) if bytes > SMALL_LETTER => consumer.limits().letter = Some(bytes / 2),
+            None if self.largest_call > 1 => consumer.limits().batch.halve(self.largest_call),
+            _ => return false,
+        }
+        true
+    }
+
+    /// Prepares the next call. Returns `None` if it has skipped or given up the oldest messages instead.
+    pub(super) async fn begin(
+        &mut self,
+        consumer: &Consumer,
+        losses: &mut LossWatch<'_>,
+    ) -> Result<Option<(Call, Vec<Message>)>> {
+        let alike = match self.retained {
+            0 => self.waiting.len(),
+            retained => retained,
+        };
+        let (oldest, now) = (self.waiting.iter().take(alike), Instant::now());
+        let expired = oldest.take_while(|it| it.has_expired(now)).count();
+        if expired > 0 {
+            self.note_done(expired);
+            self.remove(expired).await?;
+            losses.on_expired(expired);
+            return Ok(None);
+        }
+        self.show_attempt(consumer);
+        let (mut count, mut is_careful) = (alike.min(consumer.limits().batch.limit()), false);
+        if let Some((topic, limit)) = &consumer.options.dead_letter {
+            match self.plan(*limit, count) {
+                Some(Plan::GiveUp(attempt)) => {
+                    Box::pin(self.give_up(consumer, losses, topic, &attempt)).await?;
+                    return Ok(None);
+                }
+                Some(Plan::Call {
+                    count: part,
+                    is_careful: care,
+                }) => (count, is_careful) = (part, care),
+                None => {}
+            }
+            self.save_attempts().await?;
+        }
+        let (planned, now) = (self.waiting.iter_mut().take(count), Instant::now());
+        let messages = Vec::from_iter(planned.filter_map(|it| it.deliver(now)));
+        if messages.is_empty() {
+            return Ok(None);
+        }
+        let watch = Arc::default();
+        let mut call = Call {
+            out: self.out.for_call(&watch),
+            watch,
+            count,
+            expired: count - messages.len(),
+            is_careful,
+            stamp: None,
+        };
+        self.largest_call = self.largest_call.max(count);
+        if let Some(exact) = &self.exact {
+            call.stamp = Box::pin(exact.stamp(consumer, &self.out)).await?;
+            call.out.staged = Some(Arc::new(Staged::new()));
+        }
+        Ok(Some((call, messages)))
+    }
+
+    fn show_attempt(&mut self, consumer: &Consumer) {
         let now = clock::now();
         let (since, has_backed_off) = self.first_attempt.get_or_insert((now, false));
         consumer.set_step(Step::Handling(*since));
@@ -125,92 +249,107 @@ impl Window {
         {
             consumer.back_off();
         }
-        let (oldest, count) = (
-            &self.waiting[0].message,
-            self.waiting.len().min(consumer.options.limit()),
-        );
-        let mut call = Call {
-            out: self.out.clone(),
-            count,
-            is_careful: false,
-            stamp: None,
-        };
-        if let Some((stored, (topic, limit))) = self
-            .attempts
-            .as_mut()
-            .zip(consumer.options.dead_letter.as_ref())
-        {
-            match stored
-                .attempts
-                .plan(*limit, oldest.checksum(), oldest.redelivered, count)
-            {
-                Plan::Call { count, is_careful } => {
-                    (call.count, call.is_careful) = (count, is_careful)
-                }
-                Plan::GiveUp(attempt) => {
-                    Box::pin(dead_letter::publish(
-                        consumer, &self.out, topic, oldest, &attempt,
-                    ))
-                    .await?;
-                    self.given_up += 1;
-                    consumer.set_step(Step::Waiting);
-                    // The fault may be in this machine rather than in the messages.
-                    if self.given_up > 1 {
-                        consumer.back_off();
-                    }
-                    return self.remove(consumer, 1).await.map(|()| None);
-                }
-            }
-            stored.save(consumer, &self.out).await?;
-        }
-        if let Some(exact) = &self.exact {
-            call.stamp = Box::pin(exact.stamp(consumer, &self.out)).await?;
-            call.out.1 = Some(Arc::new(Staged::new()));
-        }
-        Ok(Some(call))
     }
 
-    /// Returns the messages for a call, and marks them as redelivered for any later one.
-    pub(super) fn messages(&mut self, call: &Call) -> Vec<Message> {
-        self.waiting
-            .iter_mut()
-            .take(call.count)
-            .map(|it| {
-                let message = it.message.clone();
-                it.message.redelivered = true;
-                message
-            })
-            .collect()
+    fn plan(&mut self, limit: u32, count: usize) -> Option<Plan> {
+        let oldest = &self.waiting[0].message;
+        let (checksum, is_redelivered) = (oldest.checksum(), oldest.redelivered);
+        let stored = self.stored_attempts()?;
+        let is_repeat = stored.suspect_pass() || is_redelivered;
+        Some(stored.attempts.plan(limit, checksum, is_repeat, count))
+    }
+
+    /// Publishes the oldest message as a dead letter, and counts it.
+    async fn give_up(
+        &mut self,
+        consumer: &Consumer,
+        losses: &mut LossWatch<'_>,
+        topic: &str,
+        attempt: &Attempt,
+    ) -> Result<()> {
+        let (out, message) = (self.out.clone(), &self.waiting[0].message);
+        let letter = Letter {
+            message,
+            attempt,
+            consumer: &consumer.name,
+            node: consumer.node.name(),
+        };
+        // Encoding can triple a topic.
+        let room = out
+            .publisher()
+            .max_packet()
+            .saturating_sub(3 * topic.len() + PACKET_OVERHEAD);
+        let room = consumer.limits().letter.map_or(room, |it| it.min(room));
+        let (count, cause) = (attempt.count, letter.cause());
+        let what = format!(
+            "gave up the message on {:?} after {count} attempts",
+            message.topic
+        );
+        if let Some(text) = letter.text(room) {
+            // So that the broker's next answer is about the letter.
+            settled(&out).await?;
+            self.letter_bytes = Some(text.len());
+            out.publish(topic, text).await?;
+            settled(&out).await?;
+            (self.letter_bytes, consumer.limits().letter) = (None, None);
+            consumer.warn(&format!("{what}, and published it on {topic:?}: {cause}"));
+            if out.publisher().was_unheard() {
+                consumer.warn_rarely("unheard", || format!(
+                    "nobody subscribes to {topic:?}, so its dead letter is gone; collect that topic with a persistent session"
+                ));
+            }
+            losses.on_dead_letter();
+        } else {
+            consumer.warn(&format!(
+                "{what}, and dropped it, since it is the dead letter of a dead letter; \
+                 keep dead-letter topics outside the filters of consumers that fail on them: {cause}"
+            ));
+            losses.add(1);
+        }
+        if let Some(stored) = self.stored_attempts() {
+            stored.on_given_up(attempt);
+        }
+        self.given_up += 1;
+        consumer.set_step(Step::Waiting);
+        // The fault may be in this machine rather than in the messages.
+        if self.given_up > 1 {
+            consumer.back_off();
+        }
+        // Bad messages often come together, and each would cost a search through a full batch.
+        consumer.limits().batch.halve(1);
+        self.note_done(1);
+        let ((), saved) = tokio::join!(losses.report(|| out.kv(), false), self.save_attempts());
+        saved?;
+        self.remove(1).await
     }
 
     /// Commits and acknowledges a call that has succeeded.
-    pub(super) async fn complete(&mut self, consumer: &Consumer, call: &Call) -> Result<()> {
-        if let Some((exact, staged)) = self.exact.as_mut().zip(call.out.1.as_ref()) {
-            let handled = self.waiting.iter().take(call.count);
-            let handled = handled
-                .filter_map(|it| Some((it.packet_id?, it.message.checksum())))
-                .collect();
-            let mut changes = staged.finish().await;
-            changes
-                .then
-                .extend(self.attempts.as_ref().and_then(|it| it.deletion(consumer)));
-            if !Box::pin(exact.commit(consumer, &self.out, changes, call.stamp, handled)).await? {
+    pub(super) async fn complete(
+        &mut self,
+        consumer: &Consumer,
+        losses: &mut LossWatch<'_>,
+        call: &Call,
+    ) -> Result<()> {
+        if let Some(staged) = &call.out.staged {
+            let changes = staged.finish().await;
+            if !Box::pin(self.commit(consumer, call, changes)).await? {
                 consumer.warn_rarely("conflict", || "another writer has changed a key that the handler has read, so it runs again".to_owned());
-                // That is no failure of the message.
-                self.attempts
-                    .iter_mut()
-                    .for_each(|it| it.attempts.record = None);
-                return Ok(());
+                return self.excuse().await;
             }
-            self.attempts
-                .iter_mut()
-                .for_each(StoredAttempts::on_deleted);
-        } else if call.is_careful {
-            settled(&self.out).await?;
+        } else {
+            if call.is_careful {
+                settled(&self.out).await?;
+            }
+            self.note_done(call.count);
         }
         self.given_up = 0;
-        self.remove(consumer, call.count).await?;
-        consumer.on_handled(call.count);
+        self.remove(call.count).await?;
+        losses.on_expired(call.expired);
+        consumer.on_handled(call.count - call.expired);
+        consumer
+            .limits()
+            .batch
+            .on_success(call.count, consumer.options.limit());
         if call.is_careful {
             // Sends the acknowledgements before the next call can kill the process.
             self.out.publisher().settled().await;
@@ -218,40 +357,120 @@ impl Window {
         Ok(())
     }
 
-    /// Records a failed call, and returns the pause before the next attempt.
+    /// Commits the handler's changes together with the end of the attempts. Returns false after a conflict.
+    async fn commit(
+        &mut self,
+        consumer: &Consumer,
+        call: &Call,
+        mut changes: Transaction,
+    ) -> Result<bool> {
+        let handled = self.waiting.iter().take(call.count);
+        let handled = handled
+            .filter_map(|it| Some((it.packet_id?, it.message.checksum())))
+            .collect();
+        let before = self.stored_attempts().cloned();
+        self.note_done(call.count);
+        changes
+            .then
+            .extend(self.stored_attempts().and_then(StoredAttempts::take_change));
+        let exact = self
+            .exact
+            .as_mut()
+            .expect("only an exact consumer stages writes");
+        let result = exact
+            .commit(consumer, &self.out, changes, call.stamp, handled)
+            .await;
+        if !matches!(result, Ok(true))
+            && let Some((stored, before)) = self.stored_attempts().zip(before)
+        {
+            *stored = before;
+        }
+        result.inspect_err(|error| call.watch.note(error))
+    }
+
+    /// Records a call that has not succeeded, and returns the pause before the next.
     pub(super) async fn retry(
+        &mut self,
+        consumer: &Consumer,
+        call: &Call,
+        setback: Setback,
+    ) -> Result<Duration> {
+        let pause = match setback {
+            Setback::Failed(cause) => return self.on_failure(consumer, call, &cause).await,
+            Setback::Excused(Excuse::TooLarge) => {
+                consumer.limits().batch.halve(call.count);
+                Duration::ZERO
+            }
+            Setback::Excused(Excuse::NotNow(cause)) => {
+                (self.waits, self.first_attempt) = (self.waits.saturating_add(1), None);
+                consumer.on_not_now(&cause);
+                pause_after(self.waits)
+            }
+        };
+        self.excuse().await.map(|()| pause)
+    }
+
+    async fn on_failure(
         &mut self,
         consumer: &Consumer,
         call: &Call,
         cause: &str,
     ) -> Result<Duration> {
-        let Some((stored, (_, limit))) = self
-            .attempts
-            .as_mut()
-            .zip(consumer.options.dead_letter.as_ref())
-        else {
+        consumer.end_wait();
+        let checksum = self.waiting[0].message.checksum();
+        let limit = consumer.options.dead_letter.as_ref();
+        let Some((stored, (_, limit))) = self.stored_attempts().zip(limit) else {
             return Ok(Duration::ZERO);
         };
-        let pause =
-            stored
-                .attempts
-                .on_failure(self.waiting[0].message.checksum(), call.count, cause);
-        stored.save(consumer, &self.out).await?;
-        let has_attempts_left = stored
-            .attempts
-            .record
-            .as_ref()
-            .is_some_and(|it| it.count < *limit);
+        let pause = stored.attempts.on_failure(checksum, call.count, cause);
+        let record = stored.attempts.record.as_ref();
+        let has_attempts_left = record.is_some_and(|it| it.count < *limit);
+        self.save_attempts().await?;
         Ok(pause * u32::from(has_attempts_left))
     }
 
-    async fn remove(&mut self, consumer: &Consumer, count: usize) -> Result<()> {
-        // First, or a crash would leave the record to the next message with the same contents.
-        if let Some(stored) = &mut self.attempts {
-            stored.attempts.on_done(self.waiting[0].message.checksum());
-            stored.save(consumer, &self.out).await?;
+    /// Takes back the attempt of the last call.
+    async fn excuse(&mut self) -> Result<()> {
+        if let Some(stored) = self.stored_attempts() {
+            stored.attempts.on_excused();
         }
-        self.first_attempt = None;
+        self.save_attempts().await
+    }
+
+    /// The attempts at the oldest message, if there is a dead-letter topic.
+    fn stored_attempts(&mut self) -> Option<&mut StoredAttempts> {
+        match self.retained {
+            0 => self.attempts.as_mut(),
+            _ => self.retained_attempts.as_mut(),
+        }
+    }
+
+    async fn save_attempts(&mut self) -> Result<()> {
+        if let Some(action) = self.stored_attempts().and_then(StoredAttempts::take_change) {
+            let transaction = Transaction::of([action]);
+            Box::pin(self.out.kv().transact(transaction)).await?;
+        }
+        Ok(())
+    }
+
+    /// Ends the attempts at the oldest messages. [`remove`](Self::remove) follows.
+    fn note_done(&mut self, count: usize) {
+        if self.attempts.is_none() {
+            return;
+        }
+        let (checksum, ends_pass) = (self.waiting[0].message.checksum(), count == self.retained);
+        match self.stored_attempts() {
+            Some(stored) if ends_pass => stored.end_pass(),
+            Some(stored) => stored.attempts.on_done(checksum, count),
+            None => {}
+        }
+    }
+
+    async fn remove(&mut self, count: usize) -> Result<()> {
+        // First, or a crash would leave the record to the next message with the same contents.
+        self.save_attempts().await?;
+        self.retained = self.retained.saturating_sub(count);
+        (self.first_attempt, self.waits) = (None, 0);
         let done = self
             .waiting
             .drain(..count)

@@ -24,6 +24,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use crate::clock;
 use crate::error::{Error, Result};
 use crate::log::Log;
+use crate::messaging::CallWatch;
 use crate::state::command::{Ask, Command, TaskEnds};
 use crate::state::commit_time::CommitTime;
 use crate::state::fence::WriteFence;
@@ -91,6 +92,8 @@ pub struct Kv {
     spare_ranges: Option<Arc<Semaphore>>,
     /// Collects the writes instead of sending them.
     pub(crate) staged: Option<Arc<Staged>>,
+    /// The call of a consumer's handler that this handle was made for.
+    pub(crate) call: Option<Arc<CallWatch>>,
     /// The leadership on whose behalf it writes.
     write_fence: Option<WriteFence>,
 }
@@ -540,6 +543,7 @@ impl Kv {
             cluster: None,
             spare_ranges: None,
             staged: None,
+            call: None,
             write_fence: None,
         }
     }
@@ -657,10 +661,12 @@ impl Kv {
     }
 
     pub(crate) async fn request(&self, operation: Operation) -> Result<Done> {
-        match &self.staged {
+        let _pause = self.call.as_ref().map(CallWatch::pause);
+        let result = match &self.staged {
             Some(staged) => Box::pin(staged.request(self, operation)).await,
             None => self.send(operation).await,
-        }
+        };
+        result.inspect_err(|error| self.call.iter().for_each(|it| it.note(error)))
     }
 
     /// Reads the node's own state while this handle's leadership lasts, and otherwise asks the leader.

@@ -124,7 +124,7 @@ pub struct ConsumerStatus {
     /// The consumer's name.
     #[n(0)]
     pub name: String,
-    /// `running`, `connecting`, `unreachable`, `stuck`, `failed` or `missing`. Later versions may add states.
+    /// `running`, `waiting`, `connecting`, `unreachable`, `stuck`, `failed` or `missing`. Later versions may add states.
     #[n(1)]
     pub state: String,
     /// The node on which it runs, or `None` if it has failed or is missing.
@@ -142,6 +142,18 @@ pub struct ConsumerStatus {
     /// Why the consumer needs attention, if it does.
     #[n(6)]
     pub problem: Option<Problem>,
+    /// How many messages have become dead letters, under all leaders.
+    #[cbor(n(7), default)]
+    pub dead_letters: u64,
+    /// How many messages were skipped because they had expired in the consumer, under all leaders.
+    #[cbor(n(8), default)]
+    pub expired: u64,
+    /// In the state `waiting`, the milliseconds for which the handler has been answering "not now".
+    #[n(9)]
+    pub wait_ms: Option<u64>,
+    /// In the state `waiting`, the start of the handler's latest cause.
+    #[n(10)]
+    pub wait_cause: Option<String>,
 }
 
 /// The messages that have lately reached a node.

@@ -19,6 +19,12 @@ const SEARCH_INTERVAL: Duration = Duration::from_secs(5);
 /// How many consumers a status lists, so that it fits into a frame. Those with a problem come first.
 const MAX_LISTED: usize = 128;
 
+/// How long a handler may answer "not now" before that counts as a problem.
+const LONG_WAIT: Duration = Duration::from_secs(10);
+
+/// How much of the cause of a wait a status has, for the same reason as [`MAX_LISTED`].
+const MAX_CAUSE_BYTES: usize = 160;
+
 /// The remedy for a broker that keeps no messages for a disconnected client.
 pub const KEEP_SESSIONS: &str = "let it keep persistent sessions (Mosquitto 2.0.12 to 2.0.22: remove `per_listener_settings true`)";
 
@@ -95,8 +101,8 @@ fn missing_consumers(cx: &Context, work: &WorkSummary) -> BTreeSet<String> {
 }
 
 fn consumer(cx: &Context, work: &WorkSummary, name: &str) -> ConsumerStatus {
-    let own = work.consumers.get(name).copied();
-    let (progress, has_failed) = own.unwrap_or_default();
+    let own = work.consumers.get(name);
+    let (progress, has_failed) = own.cloned().unwrap_or_default();
     let (state, problem) = judge_consumer(cx, work, own);
     let mut status = ConsumerStatus::default();
     (status.name, status.state) = (name.to_owned(), state.to_owned());
@@ -105,8 +111,17 @@ fn consumer(cx: &Context, work: &WorkSummary, name: &str) -> ConsumerStatus {
     status.idle_ms = progress
         .handled_at
         .map(|at| cx.now.since(at).as_millis() as u64);
-    status.problem =
-        problem.map(|(text, remedy)| Problem::new(format!("the consumer {name} {text}"), remedy));
+    (status.dead_letters, status.expired) = (progress.dead_letters, progress.expired);
+    let mut suffix = String::new();
+    if let Some((since, cause)) = progress.wait.filter(|_| state == "waiting") {
+        let cause =
+            cause[..cause.floor_char_boundary(MAX_CAUSE_BYTES)].replace(char::is_control, " ");
+        suffix = format!(" ({cause})");
+        status.wait_ms = Some(cx.now.since(since).as_millis() as u64);
+        status.wait_cause = Some(cause);
+    }
+    status.problem = problem
+        .map(|(text, remedy)| Problem::new(format!("the consumer {name} {text}{suffix}"), remedy));
     status
 }
 
@@ -114,8 +129,10 @@ fn consumer(cx: &Context, work: &WorkSummary, name: &str) -> ConsumerStatus {
 fn judge_consumer(
     cx: &Context,
     work: &WorkSummary,
-    own: Option<(ConsumerProgress, bool)>,
+    own: Option<&(ConsumerProgress, bool)>,
 ) -> (&'static str, Option<(&'static str, &'static str)>) {
+    let waited = own.and_then(|(it, _)| Some(cx.now.since(it.wait.as_ref()?.0)));
+    let active = waited.map_or("running", |_| "waiting");
     let (state, text, remedy) = match own {
         None => (
             "missing",
@@ -142,22 +159,32 @@ fn judge_consumer(
             "has been stuck in one message for longer than the stall timeout",
             "see whether the handler waits or keeps failing; the consumer's `timeout` ends a wait, and a longer `stall_timeout` allows it",
         ),
+        Some(_) if waited >= Some(LONG_WAIT) => (
+            active,
+            "has been waiting for over ten seconds, since its handler cannot take messages now",
+            "repair what the handler waits for. The broker keeps the messages until its queue is full",
+        ),
         Some((it, _)) if it.is_broker_unfit => (
-            "running",
+            active,
             "loses messages in every failover, since the broker queues none while it is disconnected",
             KEEP_SESSIONS,
         ),
         Some((it, _)) if cx.now < it.loss_shown_until && it.lost == 0 => (
-            "running",
-            "may have lost messages in the last ten minutes, since the broker has lost data",
+            active,
+            "may have lost messages in the last ten minutes, or had them twice, since the broker has lost data",
             "let the broker save its sessions (Mosquitto: persistence true), and stop it in an orderly way",
         ),
         Some((it, _)) if cx.now < it.loss_shown_until => (
-            "running",
+            active,
             "has lost messages in the last ten minutes",
             "the leaders' logs name the cause, which is usually a full queue (Mosquitto: raise max_queued_messages)",
         ),
-        Some(_) => return ("running", None),
+        Some((it, _)) if cx.now < it.inexact_until => (
+            active,
+            "cannot count exactly, and may count messages twice",
+            "the leader's log names the cause. An exact count needs Mosquitto, and filters that do not overlap",
+        ),
+        Some(_) => return (active, None),
     };
     (state, Some((text, remedy)))
 }

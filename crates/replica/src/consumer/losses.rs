@@ -14,7 +14,7 @@ use super::{IDS, distance};
 const REMEMBERED_GAPS: usize = 256;
 
 /// How long a loss makes the cluster's verdict `degraded`.
-const SHOWN_FOR: Duration = Duration::from_secs(600);
+pub const SHOWN_FOR: Duration = Duration::from_secs(600);
 
 /// A consumer's losses, as its leaders record them in a key.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,6 +22,10 @@ const SHOWN_FOR: Duration = Duration::from_secs(600);
 pub struct Losses {
     /// How many messages are known to be lost.
     pub total: u64,
+    /// How many messages were published as dead letters.
+    pub dead_letters: u64,
+    /// How many messages were skipped, because they had expired in the consumer.
+    pub expired: u64,
     /// The time of the latest loss, in seconds since 1970.
     at: Option<u64>,
     /// The ids before and after each recent gap.

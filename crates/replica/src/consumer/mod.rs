@@ -1,13 +1,15 @@
 //! The rules of a consumer that need no I/O. The library's `messaging` module runs them.
 
 mod attempts;
+mod batch_size;
 mod losses;
 #[cfg(test)]
 mod model;
 mod receipts;
 
-pub use attempts::{Attempt, Attempts, Plan};
-pub use losses::{LossCounter, Losses};
+pub use attempts::{Attempt, Attempts, Plan, pause_after};
+pub use batch_size::BatchSize;
+pub use losses::{LossCounter, Losses, SHOWN_FOR};
 pub use receipts::{Judgement, Receipt, Receipts};
 
 /// How many packet ids there are. After the last comes 1.

@@ -1,5 +1,6 @@
 //! A program's work by name: one row for each consumer, and one for all other work.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use litemap::LiteMap;
@@ -28,7 +29,7 @@ pub enum Step {
 }
 
 /// The progress of one consumer in this process.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ConsumerProgress {
     /// The current step.
     pub step: Step,
@@ -38,6 +39,14 @@ pub struct ConsumerProgress {
     pub handled_at: Option<Time>,
     /// How many messages are known to be lost, under all leaders.
     pub lost: u64,
+    /// How many messages have become dead letters, under all leaders.
+    pub dead_letters: u64,
+    /// How many messages have expired in the consumer, under all leaders.
+    pub expired: u64,
+    /// Since when the handler has been answering "not now", and its latest cause.
+    pub wait: Option<(Time, Arc<str>)>,
+    /// A count that should be exact is in doubt until this time.
+    pub inexact_until: Time,
     /// The latest loss counts as a problem until this time.
     pub loss_shown_until: Time,
     /// A test has shown that the broker keeps no messages while the consumer is disconnected.
@@ -100,7 +109,7 @@ impl Row {
     pub(super) fn remove_worker(&mut self, end: WorkEnd) {
         self.workers = self.workers.saturating_sub(1);
         self.keeps_lead = end != WorkEnd::GaveWay;
-        self.progress.step = Step::Connecting;
+        (self.progress.step, self.progress.wait) = (Step::Connecting, None);
     }
 
     pub(super) fn on_failure(&mut self, now: Time) {
@@ -178,7 +187,7 @@ impl WorkTable {
             if name != UNNAMED {
                 summary
                     .consumers
-                    .insert(name.clone(), (row.progress, row.failed.is_some()));
+                    .insert(name.clone(), (row.progress.clone(), row.failed.is_some()));
             }
         }
         summary

@@ -16,6 +16,7 @@ impl Court<'_> {
             self.messages_keep_their_order();
             self.expired_messages_are_skipped();
             self.dead_letters_are_complete(consumer);
+            self.not_now_is_no_failure(consumer);
             self.nothing_is_lost(consumer);
         }
     }
@@ -74,6 +75,20 @@ impl Court<'_> {
         }
     }
 
+    fn not_now_is_no_failure(&mut self, consumer: Consumer) {
+        // Crashes and broken links can use up attempts.
+        let is_harmless = |it| matches!(it, Event::Outage { .. } | Event::Backlog { .. });
+        if !consumer.says_not_now || !self.plan.events().all(is_harmless) {
+            return;
+        }
+        for (at, fact) in &self.history.0 {
+            if let Fact::DeadLetter { .. } | Fact::Exited { .. } = fact {
+                let detail = format!("the handler only said \"not now\", but at {at}: {fact:?}");
+                self.find(&["exact", "not-now-has-failed"], detail);
+            }
+        }
+    }
+
     fn nothing_is_lost(&mut self, consumer: Consumer) {
         let [
             mut published,
@@ -82,7 +97,7 @@ impl Court<'_> {
             mut dead,
             mut expired,
         ] = [const { BTreeSet::<u64>::new() }; 5];
-        let (mut counted, mut has_report) = (None, false);
+        let (mut counted, mut has_report, mut has_counted_letters) = (None, false, false);
         for (_, fact) in &self.history.0 {
             match fact {
                 Fact::Published(number) => drop(published.insert(*number)),
@@ -90,7 +105,12 @@ impl Court<'_> {
                 Fact::Handled(numbers) => handled.extend(numbers),
                 Fact::DeadLetter { number, .. } => drop(dead.insert(*number)),
                 Fact::Expired(numbers) => expired.extend(numbers.clone()),
-                Fact::Health { lost, .. } => has_report |= *lost > 0,
+                Fact::Health {
+                    lost, dead_letters, ..
+                } => {
+                    has_report |= *lost > 0;
+                    has_counted_letters |= *dead_letters > 0;
+                }
                 Fact::Counted(sum) => counted = Some(*sum),
                 _ => {}
             }
@@ -119,10 +139,10 @@ impl Court<'_> {
             let is_letter = consumer.ignores_letters
                 && self.has_failing_handler()
                 && received.contains(&number);
-            let kind = if is_letter {
-                "uncollected-letter"
-            } else {
-                "lost"
+            let kind = match is_letter {
+                true if has_counted_letters => continue,
+                true => "uncollected-letter",
+                false => "lost",
             };
             self.find(
                 &["exact", kind],

@@ -35,6 +35,7 @@ fn health(is_ok: bool, lost: u64) -> Fact {
         is_ok,
         is_node_ok: true,
         lost,
+        dead_letters: 0,
         verdict: "some verdict".into(),
     }
 }
@@ -139,6 +140,39 @@ fn a_dead_letter_keeps_the_properties() {
     let give_up = |has_property| consumer_with(options, &[1, 3], &[(10_050, letter(has_property))]);
     assert!(give_up(true).is_empty());
     assert_eq!(give_up(false), ["exact.letter-without-properties"]);
+}
+
+#[test]
+fn an_outage_costs_no_dead_letter_after_not_now_and_no_uncounted_one_otherwise() {
+    let outage = |options: Consumer, fact: Fact| {
+        let mut plan = plan(Work::Consume(options));
+        plan.steps[0].event = Event::Outage { time: 1_000 };
+        let history = [
+            phase(Phase::Start),
+            Fact::Published(2),
+            Fact::Received(vec![2]),
+            Fact::Handled(vec![3]),
+            fact,
+            phase(Phase::Stop),
+        ];
+        let findings = judge(&plan, &History((0..).zip(history).collect()));
+        Vec::from_iter(findings.into_iter().map(|it| it.signature))
+    };
+    let mut options = Consumer::default();
+    assert!(outage(options, letter(true)).is_empty());
+    options.says_not_now = true;
+    assert_eq!(outage(options, letter(true)), ["exact.not-now-has-failed"]);
+
+    (options.says_not_now, options.ignores_letters) = (false, true);
+    let mut report = health(true, 0);
+    assert_eq!(
+        outage(options, report.clone()),
+        ["exact.uncollected-letter"]
+    );
+    if let Fact::Health { dead_letters, .. } = &mut report {
+        *dead_letters = 1;
+    }
+    assert!(outage(options, report).is_empty());
 }
 
 #[test]

@@ -5,6 +5,7 @@ mod consumer;
 mod health;
 mod keys;
 mod options;
+mod setbacks;
 
 use std::time::Duration;
 
