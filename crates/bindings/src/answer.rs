@@ -111,6 +111,7 @@ pub enum Answer {
 
 /// A consumer, as the leader reports it.
 #[derive(Clone, Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
 #[allow(missing_docs, reason = "as in `ConsumerStatus`")]
 pub struct ConsumerInfo {
     pub name: String,
@@ -118,7 +119,11 @@ pub struct ConsumerInfo {
     pub node: Option<String>,
     pub handled: u64,
     pub lost: u64,
+    pub dead_letters: u64,
+    pub expired: u64,
     pub idle: Option<u64>,
+    pub wait: Option<u64>,
+    pub wait_cause: Option<String>,
     pub problem: Option<String>,
 }
 
@@ -131,7 +136,11 @@ impl From<Health> for Answer {
             node: it.node,
             handled: it.handled,
             lost: it.lost,
+            dead_letters: it.dead_letters,
+            expired: it.expired,
             idle: it.idle_ms,
+            wait: it.wait_ms,
+            wait_cause: it.wait_cause,
             problem: it.problem.map(|it| it.to_string()),
         });
         Answer::Health {

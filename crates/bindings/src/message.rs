@@ -18,6 +18,8 @@ pub struct MessageInfo {
     pub qos: u8,
     pub retained: bool,
     pub redelivered: bool,
+    /// In milliseconds.
+    pub waited: f64,
     #[serde(flatten)]
     properties: PropertiesInfo,
 }
@@ -30,6 +32,7 @@ impl From<Message> for MessageInfo {
             qos: u8::from(message.qos == Qos::AtLeastOnce),
             retained: message.retained,
             redelivered: message.redelivered,
+            waited: message.waited.as_millis() as f64,
             properties: message.properties.into(),
         }
     }
@@ -97,6 +100,7 @@ impl From<PropertiesInfo> for Properties {
 #[serde(rename_all = "camelCase")]
 pub(crate) struct ConsumerOptions {
     batch: Option<usize>,
+    batch_wait: Option<Millis>,
     exactly_once: Option<bool>,
     pub(crate) timeout: Option<Millis>,
     dead_letter: Option<String>,
@@ -107,7 +111,6 @@ pub(crate) struct ConsumerOptions {
 }
 
 impl ConsumerOptions {
-    /// Returns all but the timeout, which must not run while the program is still in an earlier call.
     pub(crate) fn for_library(self) -> Result<ConsumeOptions, Failure> {
         if self.timeout.is_some_and(|it| it.0.is_zero()) {
             return Err(Failure::option("`timeout` must be longer than zero"));
@@ -118,6 +121,12 @@ impl ConsumerOptions {
             .retain_as_published(self.retain_as_published == Some(true));
         if let Some(limit) = self.batch {
             options = options.batch(limit);
+        }
+        if let Some(time) = self.batch_wait {
+            options = options.batch_wait(time.0);
+        }
+        if let Some(limit) = self.timeout {
+            options = options.timeout(limit.0);
         }
         if let Some(topic) = self.availability {
             options = options.availability(topic);

@@ -8,11 +8,11 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use raft_over_mqtt::__private::{FINISH_TIMEOUT, fail_consumer, warn};
+use raft_over_mqtt::__private::{FINISH_TIMEOUT, fail_consumer, pause_timeout, warn};
 use raft_over_mqtt::messaging::{Message, MessagingError, Output, Subscription};
 use raft_over_mqtt::{Error, RaftNode};
 use tokio::sync::{Mutex as AsyncMutex, Notify, mpsc, oneshot, watch};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use crate::answer::Answer;
 use crate::failure::Failure;
@@ -68,7 +68,9 @@ pub(crate) struct Consumer {
 struct Delivery {
     number: u64,
     out: Output,
-    verdict: oneshot::Sender<Option<String>>,
+    verdict: oneshot::Sender<Result<(), Failure>>,
+    /// Keeps the timeout from running until the program has taken the delivery.
+    pause: Option<Box<dyn Send>>,
 }
 
 /// The task's side of a [`Consumer`]. Dropping a clone reports a delivery that has no verdict as cancelled.
@@ -132,7 +134,7 @@ impl Consumer {
         loop {
             match events.recv().await {
                 // It was cancelled while the program was busy.
-                Some(Ok(Answer::Delivery { delivery, .. })) if self.output(delivery).is_err() => {}
+                Some(Ok(Answer::Delivery { delivery, .. })) if !self.begin(delivery) => {}
                 Some(Ok(delivery @ Answer::Delivery { .. })) => {
                     self.is_busy.send_replace(true);
                     return Ok(delivery);
@@ -140,6 +142,13 @@ impl Consumer {
                 event => return event.unwrap_or(Ok(Answer::Nothing)),
             }
         }
+    }
+
+    /// Starts the timeout of a delivery. Returns false if that has been cancelled.
+    fn begin(&self, delivery: u64) -> bool {
+        let mut current = lock(&self.current);
+        let current = current.as_mut().filter(|it| it.number == delivery);
+        current.map(|it| it.pause = None).is_some()
     }
 
     pub(crate) fn output(&self, delivery: u64) -> Result<Output, Error> {
@@ -154,10 +163,21 @@ impl Consumer {
             .is_some_and(|it| it.out.is_active())
     }
 
-    pub(crate) fn on_handled(&self, delivery: u64, error: Option<String>, cancelled: bool) {
+    pub(crate) fn on_handled(
+        &self,
+        delivery: u64,
+        error: Option<String>,
+        cancelled: bool,
+        not_now: bool,
+    ) {
         self.is_busy.send_replace(false);
         if let Some(current) = lock(&self.current).take_if(|it| it.number == delivery) {
-            let _ = current.verdict.send(error);
+            let _ = current.verdict.send(match error {
+                Some(cause) if not_now => Err(current.out.not_now(cause).into()),
+                // The package raises the program's own error in place of this one.
+                Some(error) => Err(Failure::new("UNEXPECTED", error)),
+                None => Ok(()),
+            });
         } else if let Some(error) = error.filter(|_| !cancelled) {
             let name = &self.name;
             let line =
@@ -189,14 +209,15 @@ impl Courier {
         out: Output,
     ) -> Result<(), Failure> {
         let _counted = Counted::new();
-        let timed_out = |limit| Failure::from(Error::from(MessagingError::HandlerTimedOut(limit)));
+        let pause = Box::new(pause_timeout(&out));
         // A handler that blocks cannot be cancelled. Later messages must not use up their attempts unseen meanwhile.
         if let Some(limit) = self.timeout
             && timeout(FINISH_TIMEOUT, self.is_busy.wait_for(|it| !it))
                 .await
                 .is_err()
         {
-            let _ = self.events.send(Err(timed_out(limit)));
+            let timed_out = Error::from(MessagingError::HandlerTimedOut(limit));
+            let _ = self.events.send(Err(timed_out.into()));
             self.gives_up.notify_one();
             return std::future::pending().await;
         }
@@ -210,24 +231,10 @@ impl Courier {
             number,
             out,
             verdict,
+            pause: Some(pause),
         });
         let _ = self.events.send(Ok(event));
-        let verdict = match self.timeout {
-            Some(limit) => tokio::select! {
-                verdict = handled => verdict,
-                () = async {
-                    // The time counts from when the program takes the delivery.
-                    drop(self.is_busy.wait_for(|it| *it).await);
-                    sleep(limit).await;
-                } => return Err(timed_out(limit)),
-            },
-            None => handled.await,
-        };
-        match verdict.map_err(|_| Error::Closed)? {
-            // The package raises the program's own error in place of this one.
-            Some(error) => Err(Failure::new("UNEXPECTED", error)),
-            None => Ok(()),
-        }
+        handled.await.map_err(|_| Error::Closed)?
     }
 }
 

@@ -36,6 +36,23 @@ const FIRST_START_COMMITS: u32 = 15;
 type Done = (Answer, Option<Handle>);
 
 pub(crate) async fn carry_out(
+    request: Request,
+    number: u64,
+    handles: &Handles,
+    heart: &Arc<Heart>,
+    warn: Warn<'_>,
+) -> Result<Done, Failure> {
+    // This check names the limit. The library must refuse a handler's call too, so that it splits the batch.
+    let size = check_size(&request.operation);
+    if request.fence.is_none_or(|it| it.delivery.is_none()) {
+        size?;
+    }
+    let done = perform(request, number, handles, heart, warn).await;
+    size?;
+    done
+}
+
+async fn perform(
     Request {
         on,
         timeout,
@@ -47,7 +64,6 @@ pub(crate) async fn carry_out(
     heart: &Arc<Heart>,
     warn: Warn<'_>,
 ) -> Result<Done, Failure> {
-    check_size(&operation)?;
     let timed = |kv: Kv| match timeout {
         Some(timeout) => kv.with_timeout(timeout.0),
         None => kv,
@@ -162,8 +178,10 @@ pub(crate) async fn carry_out(
         }
         Operation::Transact { transaction } => {
             let transaction = transaction.read().map_err(|why| Failure::option(&why))?;
-            transaction.check_size()?;
-            writer()?.transact(transaction).await?.into()
+            let size = transaction.check_size();
+            let done = writer()?.transact(transaction).await;
+            size?;
+            done?.into()
         }
         Operation::Watch {
             range,
@@ -368,8 +386,11 @@ pub(crate) async fn carry_out(
             delivery,
             error,
             cancelled,
+            not_now,
         } => {
-            handles.consumer(on)?.on_handled(delivery, error, cancelled);
+            handles
+                .consumer(on)?
+                .on_handled(delivery, error, cancelled, not_now);
             Answer::Nothing
         }
         Operation::Session { options } => {

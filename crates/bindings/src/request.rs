@@ -191,6 +191,9 @@ pub(crate) enum Operation {
         /// The error only says that the handler was cancelled.
         #[serde(default)]
         cancelled: bool,
+        /// The error asks for the same messages again later.
+        #[serde(default, rename = "notNow")]
+        not_now: bool,
     },
     // The MQTT client of programs for 1.2.1.
     Session {

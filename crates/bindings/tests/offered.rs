@@ -288,6 +288,7 @@ messaging/consumer.rs remove_consumer removeConsumer
 messaging/consumer.rs consume_with    consume
 messaging/consumer.rs consume_batches consumeBatches
 messaging/options.rs  batch           batch
+messaging/options.rs  batch_wait      batchWait
 messaging/options.rs  exactly_once    exactlyOnce
 messaging/options.rs  timeout         timeout
 messaging/options.rs  dead_letter     deadLetter

@@ -7,6 +7,7 @@
 // message from acknowledging another.
 
 const { randomUUID } = require('node:crypto');
+const { NotNow } = require('node-raft-over-mqtt');
 const { filled, list, milliseconds, number } = require('../options.js');
 const { decode, encode } = require('../values.js');
 const { nameOf, persist, running, showing, waiting } = require('./common.js');
@@ -109,11 +110,15 @@ function done(node, config) {
     const delivery = deliveryOf(message);
     // An error would come straight back if a catch node is wired to this one.
     if (!delivery) node.warn(NO_DELIVERY);
-    else if (config.result !== 'failed') delivery.resolve();
-    else delivery.reject(new Error(message.error?.message ?? message.error ?? 'the flow has rejected the message'));
+    else if (config.result === 'failed') delivery.reject(errorOf(Error, message, 'the flow has rejected the message'));
+    else if (config.result === 'later') delivery.reject(errorOf(NotNow, message, 'the flow has put the message off'));
+    else delivery.resolve();
     finished();
   });
 }
+
+/** @type {(Kind: typeof NotNow, message: FlowMessage, otherwise: string) => Error} Takes the text from `msg.error`. */
+const errorOf = (Kind, { error }, otherwise) => new Kind(error?.message ?? error ?? otherwise, { cause: error?.cause });
 
 /**
  * Sends `fields` into the flow, and waits for a done node.
@@ -140,11 +145,11 @@ function consumeOptions(config) {
 
 /** @type {(message: Message, format?: string) => FlowMessage} Uses the property names of Node-RED's own MQTT nodes. */
 function toFlow(message, format) {
-  const { topic, qos, redelivered, responseTopic, correlationData, contentType, expiry } = message;
+  const { topic, qos, redelivered, waited, responseTopic, correlationData, contentType, expiry } = message;
   const userProperties = message.userProperties?.length && Object.fromEntries(message.userProperties);
   const properties = { responseTopic, correlationData, contentType, messageExpiryInterval: expiry, userProperties };
   const payload = payloadOf(message.payload, format);
-  return { topic, payload, qos, retain: message.retained, redelivered, ...filled(properties) };
+  return { topic, payload, qos, retain: message.retained, redelivered, waited, ...filled(properties) };
 }
 
 /** @type {(bytes: Buffer, format?: string) => unknown} */

@@ -69,6 +69,16 @@ test('two instances with the example of a consumer', async (t) => {
     await until('the log names the remedy', () => a.logged(/reached no done node/).length > 0);
   });
 
+  await t.test('put a message off without using up its attempt', async () => {
+    const func = `if (msg.waited < 1500) throw new Error('no database');
+      return { ...msg, payload: msg.payload + (msg.redelivered ? ' again' : '') };`;
+    const later = (one) => (one.result === 'failed' ? { ...one, result: 'later' } : one);
+    await a.deploy(flow(func, { attempts: '1' }).map(later));
+    await send('patient');
+    await arrives('patient again');
+    assert.ok(!dead.some(({ text }) => text.includes('patient')));
+  });
+
   await t.test('warn of a fixed client id that is in use', async () => {
     const ids = { fixed: 'plant', variable: '$(HOSTNAME)', unused: 'spare' };
     const settings = Object.entries(ids).map(([id, clientid]) => ({

@@ -15,6 +15,13 @@ class RaftError extends Error {
   }
 }
 
+/** Thrown by a consumer's handler that cannot work now. The same messages come again after a pause. */
+class NotNow extends Error {
+  get name() {
+    return 'NotNow';
+  }
+}
+
 /**
  * The error for an option or an argument that cannot be used.
  * @param {string} message
@@ -28,9 +35,17 @@ const wrong = (message) => new RaftError({ code: 'OPTION', message });
 const isAbort = (error, signal) => signal.aborted && (error === signal.reason || error?.name === 'AbortError');
 
 /**
- * Describes anything that was thrown, for the log.
- * @type {(error: unknown) => string}
+ * Describes anything that was thrown, with all its causes, for the log and the dead letters.
+ * @type {(error: unknown, seen?: Set<unknown>) => string}
  */
-const describe = (error) => (error instanceof Error ? String(error) : inspect(error));
+function describe(error, seen = new Set()) {
+  if (!(error instanceof Error)) return inspect(error);
+  seen.add(error);
+  const causes = [...(error instanceof AggregateError ? error.errors : []), error.cause];
+  const rest = causes.flatMap((cause) => (cause == null || seen.has(cause) ? [] : describe(cause, seen)));
+  // The library adds the words "not now" itself.
+  const own = error instanceof NotNow ? error.message : String(error);
+  return [own, rest.join('; ')].filter(Boolean).join(': ');
+}
 
-module.exports = { RaftError, describe, isAbort, wrong };
+module.exports = { NotNow, RaftError, describe, isAbort, wrong };

@@ -177,6 +177,12 @@ export class RaftError extends Error {
   readonly missing?: string[];
 }
 
+/**
+ * Throw this from a consumer's handler while something that it needs is down, as in `new NotNow('no database', { cause })`.
+ * The same messages come again after growing pauses, in order, and use up no attempt.
+ */
+export class NotNow extends Error {}
+
 export interface Cancel {
   signal?: AbortSignal;
 }
@@ -281,6 +287,8 @@ export interface Message extends Properties {
   retained: boolean;
   /** Whether this or another node may already have handled it. */
   redelivered: boolean;
+  /** The milliseconds that it has waited in this consumer. Its time at the broker is unknown, so it can be older. */
+  waited: number;
 }
 
 export interface PublishOptions extends Cancel, Properties {
@@ -298,7 +306,10 @@ export interface WillOptions extends Pick<PublishOptions, 'qos' | 'retain' | 'si
 export interface ConsumeOptions extends Cancel {
   /** Commits the handler's writes through `out.kv` together with its messages, so that each counts once. Needs Mosquitto. */
   exactlyOnce?: boolean;
-  /** The milliseconds after which a call counts as failed. Its `out.signal` is aborted, and its promise is left behind. */
+  /**
+   * The milliseconds after which a call counts as failed, without the time that it waits for `out`. Its `out.signal` is
+   * aborted, and its promise is left behind.
+   */
   timeout?: number;
   /** The topic for messages that have failed too often. The consumer then goes on. */
   deadLetter?: string;
@@ -315,12 +326,19 @@ export interface ConsumeOptions extends Cancel {
 /** A consumer, as the leader reports it. */
 export interface ConsumerStatus {
   name: string;
-  state: 'running' | 'connecting' | 'unreachable' | 'stuck' | 'failed' | 'missing';
+  state: 'running' | 'waiting' | 'connecting' | 'unreachable' | 'stuck' | 'failed' | 'missing';
   node: string | null;
   /** How many messages the leader's process has handled. */
   handled: number;
   /** How many messages are known to be lost, under all leaders. */
   lost: number;
+  /** How many messages have become dead letters, under all leaders. */
+  deadLetters: number;
+  /** How many messages were skipped because they expired in the consumer, under all leaders. */
+  expired: number;
+  /** For how many milliseconds the handler has been throwing {@link NotNow}, and why. */
+  wait: number | null;
+  waitCause: string | null;
   /** The milliseconds since the leader last finished a message. */
   idle: number | null;
   problem: string | null;
@@ -662,12 +680,15 @@ export class RaftNode extends State<NodeEvents> {
     handler: (message: Message, out: Output) => unknown,
     options?: ConsumeOptions,
   ): Promise<void>;
-  /** Like {@link consume}, but passes all waiting messages to one call, up to `batch`, which is 100 by default. */
+  /**
+   * Like {@link consume}, but passes all waiting messages to one call, up to `batch`, which is 100 by default. A batch
+   * that is not full waits until its oldest message has waited for `batchWait` milliseconds, which is 0 by default.
+   */
   consumeBatches(
     name: string,
     filters: string | string[],
     handler: (messages: Message[], out: Output) => unknown,
-    options?: ConsumeOptions & { batch?: number },
+    options?: ConsumeOptions & { batch?: number; batchWait?: number },
   ): Promise<void>;
   /** Deletes a consumer's session from the broker, with all messages that it has not handled. */
   removeConsumer(name: string, options?: Cancel): Promise<void>;

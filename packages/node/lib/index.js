@@ -1,4 +1,4 @@
-const { RaftError } = require('./errors.js');
+const { NotNow, RaftError } = require('./errors.js');
 const { MQTTClient } = require('./mqtt-client.js');
 const { RaftClient, RaftNode } = require('./node.js');
 
@@ -7,4 +7,4 @@ function generateKey() {
   return require('./native.js').load().generateKey();
 }
 
-module.exports = { MQTTClient, RaftClient, RaftError, RaftNode, generateKey };
+module.exports = { MQTTClient, NotNow, RaftClient, RaftError, RaftNode, generateKey };

@@ -1,4 +1,4 @@
 import raft from './index.js';
 
-export const { MQTTClient, RaftClient, RaftError, RaftNode, generateKey } = raft;
+export const { MQTTClient, NotNow, RaftClient, RaftError, RaftNode, generateKey } = raft;
 export default raft;

@@ -3,7 +3,7 @@
 const { known } = require('./arguments.js');
 const { Calls } = require('./calls.js');
 const { ask, native } = require('./engine.js');
-const { RaftError, describe, isAbort, wrong } = require('./errors.js');
+const { NotNow, RaftError, describe, isAbort, wrong } = require('./errors.js');
 const { handlerEnded, handlerStarts } = require('./handlers.js');
 
 /** @typedef {import('./index.js').Message} Message */
@@ -115,9 +115,10 @@ async function consume(node, name, filters, handler, { signal, ...options }) {
       // The caller's cancellation is not a failure of the handler.
       if (failure?.cancelled) signal?.throwIfAborted();
       const error = failure && describe(failure.error);
-      await ask({ op: 'handled', on, delivery: event.delivery, error, cancelled: failure?.cancelled ?? false });
+      const [cancelled, notNow] = [failure?.cancelled ?? false, failure?.error instanceof NotNow];
+      await ask({ op: 'handled', on, delivery: event.delivery, error, cancelled, notNow });
       // A signal also waits until a failure has been reported.
-      if (!failure || options.deadLetter) handlerEnded(on);
+      if (!failure || notNow || options.deadLetter) handlerEnded(on);
     }
   } catch (error) {
     throw failure && error?.code === 'UNEXPECTED' ? failure.error : error;

@@ -315,7 +315,7 @@ class RaftNode extends State {
   /** Like `consume`, but passes all waiting messages to one call, up to the option `batch`. */
   async consumeBatches(name, filters, handler, options) {
     checkWork(handler, 'the handler, after the name and the filters,');
-    await consume(this, name, filters, handler, known(options, ['batch', ...CONSUME_OPTIONS]));
+    await consume(this, name, filters, handler, known(options, ['batch', 'batchWait', ...CONSUME_OPTIONS]));
   }
 
   /** Judges the cluster and its consumers, as `mqraft status` does. */

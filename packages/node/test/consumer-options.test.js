@@ -3,7 +3,7 @@
 const assert = require('node:assert/strict');
 const path = require('node:path');
 const { after, describe, test } = require('node:test');
-const { RaftClient, RaftNode } = require('node-raft-over-mqtt');
+const { NotNow, RaftClient, RaftNode } = require('node-raft-over-mqtt');
 const { endAll, mosquitto, run, until } = require('./support.js');
 
 after(endAll);
@@ -36,6 +36,46 @@ describe('consumer options', { concurrency: true, timeout: 120_000 }, () => {
     assert.deepEqual([ok, nodeOk, consumers[0].node, consumers[0].lost], [true, true, 'counter', 0]);
   });
 
+  test('not now uses no attempt, and a dead letter has all causes', async (t) => {
+    const node = await loneNode(t, 'writer');
+    const [calls, refused] = [[], new Error('port 5432')];
+    refused.cause = refused;
+    let error = new NotNow('no database', { cause: refused });
+    const handler = ([{ waited }]) => {
+      calls.push(waited);
+      throw error;
+    };
+    node.consumeBatches('test', 'in', handler, { batchWait: 500, deadLetter: 'dead', attempts: 1 });
+    const [letters] = await Promise.all([node.subscribe('dead'), subscribed(node)]);
+    await node.publish('in', '1');
+    const status = async () => (await node.health()).consumers[0];
+    await until('it waits', async () => calls.length > 2 && (await status()).state === 'waiting');
+    const { wait, waitCause, deadLetters, expired } = await status();
+    assert.deepEqual([typeof wait, waitCause, deadLetters, expired], ['number', 'no database: Error: port 5432', 0, 0]);
+    assert.ok(calls[0] >= 500 && calls[2] > calls[0], `${calls}`);
+    error = new TypeError('fetch failed', { cause: new AggregateError([new Error('v4'), new Error('v6')]) });
+    const { cause } = JSON.parse(await nextText(letters));
+    assert.equal(cause, 'TypeError: fetch failed: AggregateError: Error: v4; Error: v6');
+    await until('it is counted', async () => (await status()).deadLetters === 1);
+  });
+
+  test('neither not now nor a batch that exceeds a limit ends a consumer without dead letters', async (t) => {
+    const node = await loneNode(t, 'shadow');
+    let isDown = true;
+    const handler = async (messages, { kv }) => {
+      if (isDown) {
+        isDown = false;
+        throw new NotNow();
+      }
+      await kv.put('last', Buffer.concat(messages.map(({ payload }) => payload)));
+      await kv.add('total', messages.length);
+    };
+    node.consumeBatches('test', 'in', handler, { exactlyOnce: true, batch: 4, batchWait: 2_000 });
+    await subscribed(node);
+    await Promise.all(Array.from({ length: 4 }, () => node.publish('in', Buffer.alloc(20_000))));
+    await until('all are counted', async () => (await node.get('total', 'utf8')) === '4');
+  });
+
   test('a reply has its properties, a will its birth, and wrong options are refused', async (t) => {
     const node = await loneNode(t, 'service');
     node.consume('test', 'in', (it, out) => out.reply(it, it.contentType, { userProperties: it.userProperties }));
@@ -46,7 +86,7 @@ describe('consumer options', { concurrency: true, timeout: 120_000 }, () => {
     assert.deepEqual([`${payload}`, { correlationData, userProperties }], ['text/plain', kept]);
     await node.setWill('replies', 'gone', { birth: 'here' });
     assert.equal(await nextText(replies), 'here');
-    for (const options of [{ attempts: 2 }, { batch: 2 }, { deadLetter: '#' }, { timeout: 0 }]) {
+    for (const options of [{ attempts: 2 }, { batch: 2 }, { batchWait: 2 }, { deadLetter: '#' }, { timeout: 0 }]) {
       await assert.rejects(node.consume('other', 'in', assert.fail, options), { code: 'OPTION' });
     }
   });

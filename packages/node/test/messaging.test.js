@@ -27,7 +27,14 @@ describe('messaging', { concurrency: true, timeout: 120_000 }, () => {
     const { nodes, client } = await site(t, 'a');
     await nodes[0].publish('a/kept', Buffer.from([255]), { retain: true });
     const subscription = await client.subscribe('a/+');
-    const kept = { topic: 'a/kept', payload: Buffer.from([255]), qos: 1, retained: true, redelivered: false };
+    const kept = {
+      topic: 'a/kept',
+      payload: Buffer.from([255]),
+      qos: 1,
+      retained: true,
+      redelivered: false,
+      waited: 0,
+    };
     assert.deepEqual((await subscription.next()).value, kept);
     const numbers = Array.from({ length: 600 }, (_, number) => `${number}`);
     await Promise.all(numbers.map((number) => nodes[0].publish('a/b', number)));

@@ -1,6 +1,6 @@
 // Compiled, not run: programs that the types must admit, and mistakes that they must refuse.
 
-import { generateKey, MQTTClient, RaftClient, RaftError, RaftNode } from 'node-raft-over-mqtt';
+import { generateKey, MQTTClient, NotNow, RaftClient, RaftError, RaftNode } from 'node-raft-over-mqtt';
 
 export async function modern(signal: AbortSignal): Promise<void> {
   await using node = await RaftNode.start({
@@ -52,6 +52,8 @@ export async function elected(): Promise<void> {
   node.on('presence', (kind, peer) => kind === 'departed' && peer.metric.toFixed());
   await node.tryLead((_signal, token, kv) => kv.put('token', `${token}`));
   await node.consume('meter', 'pulse', async (_, { kv }) => (await kv.get('total', 'utf8'))?.trim());
+  const later = (cause: unknown) => Promise.reject(new NotNow('no database', { cause }));
+  await node.consumeBatches('writer', 'in', ([first]) => later(first?.waited.toFixed()), { batchWait: 500 });
   await (await node.leadership()).kv.add('total');
   // @ts-expect-error: only a leadership has keys.
   (await node.lock('press-7')).kv;

@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 from conftest import until
-from raft_over_mqtt import OptionError, RaftError, RaftNode, sync
+from raft_over_mqtt import NotNow, OptionError, RaftError, RaftNode, sync
 
 
 def test_an_exact_consumer_replies_with_properties(own_broker, tmp_path):
@@ -53,7 +53,46 @@ def test_a_blocked_handler_uses_up_only_the_attempts_of_its_own_message(own_brok
         until("the others are handled", lambda: (it := node.health()).ok and it.consumers[0].handled == 2)
 
 
-def test_the_writer_stores_each_reading_once_through_kills(own_broker, tmp_path):
+def test_not_now_uses_no_attempt_and_a_dead_letter_has_all_causes(own_broker, tmp_path):
+    async def main():
+        calls, is_down = [], True
+
+        def handle(messages, _out):
+            calls.append(messages)
+            if is_down:
+                raise NotNow("no database") from ConnectionRefusedError("port 5432")
+            try:
+                {}["unit"]
+            except KeyError as error:
+                raise ValueError("bad reading") from error
+
+        async def status_when(holds):
+            while True:
+                for status in filter(holds, (await node.health()).consumers):
+                    return status
+                await asyncio.sleep(0.05)
+
+        async with RaftNode(own_broker.url, "a", voters=["a"], data_dir=tmp_path / "a", insecure=True) as node:
+            with pytest.raises(OptionError, match="consume_batches"):
+                await node.consume("test", "in", handle, batch_wait=1)
+            options = {"batch_wait": 0.5, "dead_letter": "dead", "attempts": 1}
+            consuming = asyncio.create_task(node.consume_batches("test", "in", handle, **options))
+            await anext(node.watch("_/consumer/test", current=True))
+            letters = await node.subscribe("dead")
+            await node.publish("in", "1")
+            status = await status_when(lambda it: len(calls) > 2 and it.state == "waiting")
+            assert status.wait_cause == "no database: ConnectionRefusedError('port 5432')"
+            assert (status.dead_letters, status.expired) == (0, 0)
+            assert 0.5 <= calls[0][0].waited < calls[2][0].waited < 60
+            is_down = False
+            assert json.loads((await anext(letters)).payload)["cause"] == "ValueError('bad reading'): KeyError('unit')"
+            await status_when(lambda it: it.dead_letters == 1 and it.wait is None)
+        await consuming
+
+    asyncio.run(asyncio.wait_for(main(), 60))
+
+
+def test_the_writer_stores_each_reading_once_through_kills_and_an_outage(own_broker, tmp_path):
     path = tmp_path / "readings.db"
     command = [sys.executable, Path(__file__).parent / "writer.py", own_broker.url]
     copies = {name: subprocess.Popen([*command, name, path]) for name in "abc"}
@@ -63,7 +102,7 @@ def test_the_writer_stores_each_reading_once_through_kills(own_broker, tmp_path)
             return client.get("_/consumer/writer") and client.members()[0]
 
     def rows():
-        with contextlib.closing(sqlite3.connect(path)) as database:
+        with contextlib.closing(sqlite3.connect(path)) as database, contextlib.suppress(sqlite3.OperationalError):
             return database.execute("SELECT count(*) FROM readings").fetchone()[0]
 
     try:
@@ -78,6 +117,16 @@ def test_the_writer_stores_each_reading_once_through_kills(own_broker, tmp_path)
                     client.publish("sensors/hall", json.dumps({"time": time, "value": 1}))
                 copies[name] = subprocess.Popen([*command, name, path])
                 until("all readings", lambda first=first: rows() == first + 300, 60)
+            with contextlib.closing(sqlite3.connect(path)) as outage:
+                outage.execute("BEGIN EXCLUSIVE")
+                client.publish("sensors/hall", json.dumps({"time": 600, "value": 1}))
+                with sync.RaftNode.elect(own_broker.url, "watcher") as watcher:
+                    until(
+                        "it waits",
+                        lambda: any("locked" in (it.wait_cause or "") for it in watcher.health().consumers),
+                        60,
+                    )
+            until("the reading of the outage", lambda: rows() == 601, 60)
             client.publish("sensors/hall", "nonsense")
             assert "JSONDecodeError" in json.loads(next(letters).payload)["cause"]
     finally:

@@ -11,7 +11,7 @@ class ConsumerStatus:
     """A consumer, as the leader reports it."""
 
     name: str
-    #: `running`, `connecting`, `unreachable`, `stuck`, `failed` or `missing`.
+    #: `running`, `waiting`, `connecting`, `unreachable`, `stuck`, `failed` or `missing`.
     state: str
     node: str | None
     #: How many messages the leader's process has handled.
@@ -21,6 +21,13 @@ class ConsumerStatus:
     #: The seconds since the leader last finished a message.
     idle: float | None
     problem: str | None
+    #: How many messages have become dead letters, under all leaders.
+    dead_letters: int = 0
+    #: How many messages were skipped because they expired in the consumer, under all leaders.
+    expired: int = 0
+    #: For how many seconds the handler has been raising `NotNow`, and why.
+    wait: float | None = None
+    wait_cause: str | None = None
 
 
 @dataclass(frozen=True)
@@ -38,7 +45,13 @@ class Health:
     consumers: list[ConsumerStatus]
 
 
+def _consumer_of(native: dict[str, Any]) -> ConsumerStatus:
+    times = {name: native[name] and native[name] / 1_000 for name in ("idle", "wait")}
+    renamed = {"dead_letters": native.pop("deadLetters"), "wait_cause": native.pop("waitCause")}
+    return ConsumerStatus(**native | times | renamed)
+
+
 def health_of(native: dict[str, Any]) -> Health:
     """Convert the answer of the native part."""
-    consumers = [ConsumerStatus(**{**it, "idle": it["idle"] and it["idle"] / 1_000}) for it in native.pop("consumers")]
+    consumers = [_consumer_of(it) for it in native.pop("consumers")]
     return Health(node_ok=native.pop("nodeOk"), consumers=consumers, **native)

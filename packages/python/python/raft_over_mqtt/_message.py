@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, TypedDict
 
 from .errors import OptionError
@@ -27,6 +27,8 @@ class Message:
     #: The seconds that were left until the broker would have dropped it.
     expiry: int | None = None
     user_properties: tuple[tuple[str, str], ...] = ()
+    #: The seconds that it has waited in this consumer. Its time at the broker is unknown, so it can be older.
+    waited: float = field(default=0.0, compare=False)
 
 
 class Properties(TypedDict, total=False):
@@ -45,7 +47,7 @@ class ConsumeOptions(TypedDict, total=False):
 
     #: Commit the handler's writes through `out.kv` with its messages, so that each counts once. Needs Mosquitto.
     exactly_once: bool
-    #: The seconds after which a call is cancelled and counts as failed.
+    #: The seconds after which a call is cancelled and counts as failed, without the time that it waits for `out`.
     timeout: float
     #: The topic for messages that have failed too often. The consumer then goes on.
     dead_letter: str
@@ -66,6 +68,7 @@ def message_of(native: dict[str, Any]) -> Message:
         correlation_data=native.pop("correlationData", None),
         content_type=native.pop("contentType", None),
         user_properties=tuple((name, value) for name, value in native.pop("userProperties", ())),
+        waited=native.pop("waited") / 1_000,
         **native,
     )
 

@@ -14,6 +14,7 @@ from ._calls import Calls, HandlerKv
 from ._handlers import handlers
 from ._kv import Kv
 from ._message import Message, Properties, message_of, native_keywords, reply_to
+from .errors import NotNow, RaftError
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -150,17 +151,18 @@ class Consumer(_Receiver):
                 handlers.end(self)
                 self._error = None
             return None
-        except Exception:
-            if self._error is None:
+        except RaftError as error:
+            # The consumer may have gone on after the handler's last error, and ended for another reason.
+            if self._error is None or error.code != "UNEXPECTED":
                 raise
         raise self._error
 
     async def report(self, out: Output, error: BaseException | None, *, cancelled: bool = False) -> None:
         """Report how the handler has ended."""
-        self._error = None if self._retries else error
-        await self._way.ask(
-            "handled", error=None if error is None else repr(error), cancelled=cancelled, **out._delivery
-        )
+        not_now = isinstance(error, NotNow)
+        self._error = None if self._retries or not_now else error
+        text = None if error is None else _describe(error)
+        await self._way.ask("handled", error=text, cancelled=cancelled, notNow=not_now, **out._delivery)
         # A signal also waits until a failure has been reported.
         if self._error is None:
             handlers.end(self)
@@ -179,6 +181,20 @@ class Consumer(_Receiver):
                 await self.report(delivery[1], error, cancelled=task.cancelled())
         finally:
             await self._close()
+
+
+def _describe(error: BaseException) -> str:
+    """Describe an exception with the chain that its traceback would show."""
+    chain = [error]
+    while True:
+        last = chain[-1]
+        cause = last.__cause__ if last.__suppress_context__ else last.__context__
+        if cause is None or any(cause is it for it in chain):
+            break
+        chain.append(cause)
+    # The library adds the words "not now" itself.
+    texts = (str(it) if isinstance(it, NotNow) else repr(it) for it in chain)
+    return ": ".join(filter(None, texts)).encode(errors="backslashreplace").decode()
 
 
 async def _call(handler: Callable[[list[Message], Output], object], messages: list[Message], out: Output) -> None:

@@ -550,20 +550,25 @@ class RaftNode(State):
         handler: Callable[[list[Message], Output], object],
         *,
         batch: int | None = None,
+        batch_wait: float = 0,
         **options: Unpack[ConsumeOptions],
     ) -> None:
-        """Like :meth:`consume`, but pass all waiting messages to one call, up to `batch`, which is 100 by default."""
+        """Like :meth:`consume`, but pass all waiting messages to one call, up to `batch`, which is 100 by default.
+
+        A batch that is not full waits until its oldest message has waited for `batch_wait` seconds.
+        """
         check_callable(handler, "handler")
-        await (await self._consumer(name, filters, batch, options)).run(handler)
+        await (await self._consumer(name, filters, batch, options, batch_wait)).run(handler)
 
     async def _consumer(
-        self, name: str, filters: str | Sequence[str], batch: int | None, options: ConsumeOptions
+        self, name: str, filters: str | Sequence[str], batch: int | None, options: ConsumeOptions, batch_wait: float = 0
     ) -> Consumer:
         way, _ = self._running()
-        if "batch" in options:
+        if options.keys() & {"batch", "batch_wait"}:
             raise OptionError("`consume` takes one message at a time: call `consume_batches`")
         native = native_keywords(options, ConsumeOptions)
         native.update(batch=batch, timeout=milliseconds(options.get("timeout"), "`timeout`"))
+        native.update(batchWait=milliseconds(batch_wait, "`batch_wait`"))
         made = await self._ask(
             "consume", name=name, filters=[filters] if isinstance(filters, str) else list(filters), options=native
         )

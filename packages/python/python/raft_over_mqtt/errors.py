@@ -112,6 +112,13 @@ class Stopped(RaftError):
     code = "STOPPED"
 
 
+class NotNow(Exception):
+    """Raise this in a consumer's handler while something that it needs is down: `raise NotNow from error`.
+
+    The same messages come again after growing pauses, in order, and use up no attempt.
+    """
+
+
 _KINDS = {kind.code: kind for kind in RaftError.__subclasses__()}
 
 

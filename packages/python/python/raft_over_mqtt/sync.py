@@ -655,11 +655,15 @@ class RaftNode(_State[_node.RaftNode]):
         handler: Callable[[list[Message], Output], object],
         *,
         batch: int | None = None,
+        batch_wait: float = 0,
         **options: Unpack[ConsumeOptions],
     ) -> None:
-        """Like :meth:`consume`, but pass all waiting messages to one call, up to `batch`, which is 100 by default."""
+        """Like :meth:`consume`, but pass all waiting messages to one call, up to `batch`, which is 100 by default.
+
+        A batch that is not full waits until its oldest message has waited for `batch_wait` seconds.
+        """
         check_plain_function(handler, "handler")
-        self._run(_wait(self._inner._consumer(name, filters, batch, options)), handler)
+        self._run(_wait(self._inner._consumer(name, filters, batch, options, batch_wait)), handler)
 
     def _run(self, consumer: _messaging.Consumer, handler: Callable[[list[Message], Output], object]) -> None:
         self._consuming.add(threading.get_ident())
