@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use raft_over_mqtt::__private::{FINISH_TIMEOUT, fail_consumer, pause_timeout, warn};
+use raft_over_mqtt::__private::{FINISH_TIMEOUT, fail_consumer, never_blocks, pause_timeout, warn};
 use raft_over_mqtt::messaging::{Message, MessagingError, Output, Subscription};
 use raft_over_mqtt::{Error, RaftNode};
 use tokio::sync::{Mutex as AsyncMutex, Notify, mpsc, oneshot, watch};
@@ -91,7 +91,10 @@ impl Consumer {
         filters: Vec<String>,
         options: ConsumerOptions,
     ) -> Result<Consumer, Failure> {
-        let (timeout, options) = (options.timeout.map(|it| it.0), options.for_library()?);
+        let (timeout, options) = (
+            options.timeout.map(|it| it.0),
+            never_blocks(options.for_library()?),
+        );
         let (is_busy, gives_up) = (watch::Sender::new(false), Arc::new(Notify::new()));
         let ((sender, events), (stop, mut stopped)) =
             (mpsc::unbounded_channel(), watch::channel(()));

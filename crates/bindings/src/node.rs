@@ -139,8 +139,8 @@ async fn tell_changes(raft: RaftNode, name: String, events: mpsc::Sender<Event>,
         let lines = logs.then(|| raft.log_lines(last_line));
         for line in lines.into_iter().flatten() {
             last_line = line.number;
+            let warning = (line.level != "info").then(|| warnings.format_line(&name, &line));
             let (line, level, last) = (line.message, line.level, line.kind == "stopped");
-            let warning = (level != "info").then(|| warnings.format(&name, &line));
             let warning = warning.flatten();
             let _ = events.try_send(Event::Log {
                 line,

@@ -110,6 +110,7 @@ fn start(options: Options, setup: Setup) -> Result<(Publisher, Events), OptionsE
         setup,
         last_epoch: SessionEpoch(0),
         subscribes_at_qos_0: false,
+        has_had_session: false,
     };
     // Boxed, so that the crates above can share this type of task.
     let running: Pin<Box<dyn Future<Output = ()> + Send>> = Box::pin(runner.run());
@@ -638,6 +639,7 @@ struct Runner {
     /// Subscribing has failed since the last session. QoS 1 can need more of a broker than QoS 0: NATS creates a
     /// replicated consumer for it, which fails while one of its servers is silent.
     subscribes_at_qos_0: bool,
+    has_had_session: bool,
 }
 
 impl Runner {
@@ -772,6 +774,10 @@ impl Runner {
     async fn drive(&mut self, mut session: Session) -> Ended {
         let since = Instant::now();
         self.subscribes_at_qos_0 = false;
+        // Only now, because a connection that is merely stalled is worth keeping until a new one works.
+        if std::mem::replace(&mut self.has_had_session, true) {
+            self.options.reconnects.notify_waiters();
+        }
         self.link.set_max_outgoing(session.limit.max());
         session.report_round_trip(&self.link);
         self.link

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{Notify, oneshot, watch};
 use tokio::time::Instant;
 
 use crate::answer::Answer;
@@ -174,6 +174,8 @@ pub(crate) struct Link {
     pub(crate) encoding: Encoding,
     /// [`crate::Options::adopt_encoding`].
     adopts_encoding: bool,
+    /// Tells of the reconnects of other clients, if this one follows them.
+    pub(crate) reconnects: Arc<Notify>,
     pub(crate) stop: watch::Sender<Stop>,
     /// True once the task has ended.
     pub(crate) done: watch::Sender<bool>,
@@ -205,6 +207,10 @@ impl Link {
             round_trip: AtomicU64::new(0),
             encoding: Encoding::new(options.encode_dots, options.prefix_map.clone()),
             adopts_encoding: options.adopt_encoding,
+            reconnects: match options.follows_reconnects {
+                true => Arc::clone(&options.reconnects),
+                false => Arc::default(),
+            },
             stop: watch::Sender::new(Stop::Run),
             done: watch::Sender::new(false),
         }

@@ -8,6 +8,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use bytes::Bytes;
+use tokio::sync::Notify;
 
 use crate::direct::login::Pass;
 use crate::encoding::PrefixMap;
@@ -123,6 +124,11 @@ pub struct Options {
     pub progress_timeout: Option<Duration>,
     /// How long the answer to a ping may take, if that is to be less than half of the progress timeout.
     pub ping_timeout: Option<Duration>,
+    /// Whether to ping at once, and to wait only briefly, when another client with a clone of these options has had to
+    /// reconnect. A new address kills all connections, but one with a long progress timeout would notice that late.
+    pub follows_reconnects: bool,
+    /// Notified after each such reconnect.
+    pub(crate) reconnects: Arc<Notify>,
     /// From the first packet of a connection attempt to the last SUBACK. Default 5 s.
     pub connect_timeout: Duration,
     /// How long looking up the broker's name may take before that. Default 30 s: a system whose first name server is
@@ -242,6 +248,8 @@ impl Options {
             keep_alive: Duration::from_secs(5),
             progress_timeout: None,
             ping_timeout: None,
+            follows_reconnects: false,
+            reconnects: Arc::default(),
             connect_timeout: Duration::from_secs(5),
             lookup_timeout: Duration::from_secs(30),
             max_packet: 256 * 1024,

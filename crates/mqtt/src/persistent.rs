@@ -62,7 +62,7 @@ impl Weight for PendingAck {
 pub(crate) struct Persistent {
     /// The first publish that the broker refused or never answered.
     failed: Option<u64>,
-    /// A session of MQTT 3.1.1 was resumed, and no SUBACK has come yet, so messages come from the broker's queue. aedes
+    /// A session of MQTT 3.1.1 was resumed, and no SUBACK or UNSUBACK has come yet, so messages come from the broker's queue. aedes
     /// sends those without the DUP flag, and with the RETAIN flag of their publisher. A DUP flag shows another kind of
     /// broker, in whose queue RETAIN means an old message that was replayed for an earlier SUBSCRIBE.
     is_resuming: bool,
@@ -79,6 +79,10 @@ impl Persistent {
             is_resuming: protocol == Protocol::V311 && session_present,
             ..Persistent::default()
         }
+    }
+
+    pub(crate) fn on_unsubscribed(&mut self) {
+        self.is_resuming = false;
     }
 
     pub(crate) fn on_failed(&mut self, publish: u64) {

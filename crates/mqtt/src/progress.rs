@@ -12,6 +12,10 @@ const SILENCE: Duration = Duration::from_secs(5);
 /// The least time for an answer while the broker is known to be busy.
 pub(crate) const BUSY_ANSWER: Duration = Duration::from_secs(15);
 
+/// The least time for an answer on a connection that is in doubt, and the same in round trips.
+const HURRIED_ANSWER: Duration = Duration::from_secs(1);
+const HURRIED_ROUND_TRIPS: u32 = 4;
+
 /// When the broker last sent something, and when this session last did.
 pub(crate) struct ProgressClock {
     progress_timeout: Duration,
@@ -25,6 +29,8 @@ pub(crate) struct ProgressClock {
     probed: Option<Instant>,
     /// The first PINGREQ since `heard`, including those for the keep-alive.
     pinged: Option<Instant>,
+    /// A shorter time for the answer to the probe.
+    hurry: Option<Duration>,
 }
 
 pub(crate) enum Progress {
@@ -45,12 +51,21 @@ impl ProgressClock {
             spoke: now,
             probed: None,
             pinged: None,
+            hurry: None,
         }
     }
 
     pub(crate) fn heard(&mut self) {
         self.heard = Instant::now();
-        (self.probed, self.pinged) = (None, None);
+        (self.probed, self.pinged, self.hurry) = (None, None, None);
+    }
+
+    /// The connection is probably dead. The caller sends a ping, whose answer gets only a few round trips.
+    pub(crate) fn doubt(&mut self, round_trip: Duration) {
+        if self.hurry.is_none() {
+            self.probed = Some(Instant::now());
+            self.hurry = Some(HURRIED_ANSWER.max(HURRIED_ROUND_TRIPS * round_trip));
+        }
     }
 
     pub(crate) fn on_ping(&mut self) {
@@ -71,7 +86,7 @@ impl ProgressClock {
     }
 
     fn answer_time(&self) -> Duration {
-        let usual = self.patience().min(self.ping_timeout);
+        let usual = self.patience().min(self.hurry.unwrap_or(self.ping_timeout));
         if self.is_patient {
             usual.max(BUSY_ANSWER)
         } else {

@@ -43,6 +43,14 @@ pub fn fail_consumer(node: &crate::RaftNode, name: &str) {
     node.on_work_failed(Some(name));
 }
 
+/// Declares that a handler never blocks its thread, which saves a switch of threads on a runtime with one worker.
+pub fn never_blocks(
+    mut options: crate::messaging::ConsumeOptions,
+) -> crate::messaging::ConsumeOptions {
+    options.never_blocks = true;
+    options
+}
+
 /// Stops the clock of a handler's timeout until the result is dropped, for a package whose program is not ready yet.
 pub fn pause_timeout(out: &crate::messaging::Output) -> impl Send + use<> {
     out.pause_timeout()

@@ -143,6 +143,8 @@ struct InFlight {
     /// How many publishes came before it.
     number: u64,
     sent: Instant,
+    /// It may take seconds to cross a slow link.
+    is_large: bool,
     topic: Arc<str>,
     receipt: Option<Receipt>,
     /// Its number in [`Repeats`], if it is kept there.
@@ -345,6 +347,7 @@ impl Session {
     pub(crate) async fn pump(&mut self, link: &Link, stop: &mut watch::Receiver<Stop>) -> Ended {
         self.clock.heard();
         let mut timer = std::pin::pin!(sleep_until(self.clock.next_check(self.is_blocked())));
+        let mut reconnected = std::pin::pin!(link.reconnects.notified());
         let mut drained_at: Option<Instant> = None;
         loop {
             // Read first, so that `advance` has released all PUBACKs before a disconnect.
@@ -405,6 +408,16 @@ impl Session {
                         return Ended::Lost(reason);
                     }
                     timer.as_mut().reset(self.clock.next_check(blocked));
+                    Ok(())
+                }
+                () = &mut reconnected => {
+                    reconnected.set(link.reconnects.notified());
+                    // The ping would wait behind a large message.
+                    if !blocked && !self.in_flight.iter().any(|it| it.is_large) {
+                        self.clock.doubt(link.round_trip().unwrap_or_default());
+                        self.ping();
+                        timer.as_mut().reset(self.clock.next_check(blocked));
+                    }
                     Ok(())
                 }
                 _ = stop.changed() => Ok(()),
@@ -604,6 +617,9 @@ impl Session {
             Received::UnsubAck { packet_id }
                 if packet_id == SUBSCRIBE_ID && self.asked.unsubscribed() =>
             {
+                self.persistent
+                    .iter_mut()
+                    .for_each(Persistent::on_unsubscribed);
                 Ok(())
             }
             Received::PubRel(packet_id) => {
@@ -713,6 +729,7 @@ impl Session {
                 packet_id,
                 number: self.published,
                 sent: Instant::now(),
+                is_large: publish.payload.len() > WRITE_HIGH_WATER / 4,
                 topic: publish.topic,
                 receipt,
                 serial,

@@ -1,6 +1,7 @@
 //! A node's newest log lines: where leadership went, and why.
 
 use std::collections::VecDeque;
+use std::panic::Location;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::SystemTime;
 
@@ -31,6 +32,8 @@ pub struct LogLine {
     pub peer: Option<String>,
     /// The reason for a `transfer`, or `stopped` for a `voter` that shut down cleanly.
     pub reason: Option<String>,
+    /// The place in the code that has logged it.
+    pub(super) origin: &'static Location<'static>,
 }
 
 /// The newest lines.

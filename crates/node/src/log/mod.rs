@@ -94,10 +94,12 @@ impl Log {
         self.say(Level::INFO, message, Fields::default());
     }
 
+    #[track_caller]
     pub(crate) fn warn(&self, message: &str) {
         self.say(Level::WARN, message, Fields::default());
     }
 
+    #[track_caller]
     pub(crate) fn error(&self, message: &str) {
         self.say(Level::ERROR, message, Fields::default());
     }
@@ -115,6 +117,7 @@ impl Log {
 
     /// One line. The message names all values itself: the fields are for programs, and `mqraft` does not print
     /// them a second time.
+    #[track_caller]
     fn say(&self, level: Level, message: &str, fields: Fields<'_>) {
         let Fields {
             kind,
@@ -154,7 +157,7 @@ impl Log {
             }
             _ => return say!(Level::DEBUG),
         };
-        self.history.add(LogLine {
+        let line = LogLine {
             number: 0,
             at: SystemTime::UNIX_EPOCH,
             level: name,
@@ -164,10 +167,12 @@ impl Log {
             leader: leader.map(str::to_owned),
             peer: peer.map(str::to_owned),
             reason: reason.map(str::to_owned),
-        });
+            origin: std::panic::Location::caller(),
+        };
+        self.history.add(line.clone());
         match self.hook.get() {
             Some(hook) => hook(message),
-            None if level <= Level::WARN => self.stderr.warn(&self.node, message),
+            None if level <= Level::WARN => self.stderr.warn(&self.node, &line),
             None => {}
         }
     }

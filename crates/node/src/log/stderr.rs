@@ -8,6 +8,7 @@ use tracing::subscriber::NoSubscriber;
 
 use crate::clock;
 use crate::handle::shared::lock;
+use crate::log::history::LogLine;
 use crate::log::repeats::Repeats;
 
 /// How many lines may wait for a reader that is slow. Further ones are dropped.
@@ -27,12 +28,12 @@ impl Stderr {
     }
 
     /// Prints a warning, unless `tracing` has a subscriber or the rate limit is reached.
-    pub(super) fn warn(&self, node: &str, message: &str) {
+    pub(super) fn warn(&self, node: &str, line: &LogLine) {
         let has_no_subscriber = tracing::dispatcher::get_default(|it| it.is::<NoSubscriber>());
         if !(has_no_subscriber && self.is_on.load(Ordering::Relaxed)) {
             return;
         }
-        let Some(warning) = lock(&self.limit).format(node, message) else {
+        let Some(warning) = lock(&self.limit).format_line(node, line) else {
             return;
         };
         let mut printer = lock(&self.printer);
@@ -48,7 +49,17 @@ pub struct WarningLimit(Repeats);
 impl WarningLimit {
     /// Returns the line to print, or `None` if there have been too many.
     pub fn format(&mut self, node: &str, message: &str) -> Option<String> {
-        let message = self.0.bounded("", message, clock::now())?;
+        self.format_kind("", node, message)
+    }
+
+    /// The same with a limit for each kind of line, so that a frequent one cannot silence another.
+    pub fn format_line(&mut self, node: &str, line: &LogLine) -> Option<String> {
+        let kind = format!("{} {}", line.origin, line.kind);
+        self.format_kind(&kind, node, &line.message)
+    }
+
+    fn format_kind(&mut self, kind: &str, node: &str, message: &str) -> Option<String> {
+        let message = self.0.bounded(kind, message, clock::now())?;
         // Brokers and peers supply parts of a message, and must not control the terminal.
         Some(format!(
             "{node}: {}",
@@ -64,4 +75,20 @@ fn start_printer() -> SyncSender<String> {
     // Without a thread the channel is closed, and the lines are dropped.
     let _ = thread.spawn(move || lines.iter().for_each(|line| eprintln!("{line}")));
     sender
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::log::Log;
+
+    #[test]
+    fn one_kind_of_warning_does_not_silence_another() {
+        let (log, mut limit) = (Log::default(), WarningLimit::default());
+        (0..100).for_each(|number| log.warn(&format!("failure {number}")));
+        log.warn("loss");
+        let lines = log.history.after(0).into_iter();
+        let printed = Vec::from_iter(lines.filter_map(|it| limit.format_line("a", &it)));
+        assert_eq!((printed.len(), &*printed[30]), (31, "a: loss"));
+    }
 }

@@ -8,7 +8,7 @@ use std::collections::HashMap;
 use std::fmt::Display;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use replica::consumer::BatchSize;
+use replica::consumer::{BatchSize, SHOWN_FOR};
 use replica::{Action, ConsumerProgress, KeyRange, Step, Transaction};
 
 use super::traits::BrokerTraits;
@@ -66,6 +66,11 @@ impl RaftNode {
     /// their remaining messages as lost. For that, the cluster records the filters under `_/consumer/NAME`, which does
     /// not count as storing keys. Since [`elect`](Self::elect) may form a new cluster, a copy is retained below
     /// `PREFIX/CLUSTER/consumers/`.
+    ///
+    /// # Blocking
+    ///
+    /// A handler may block its thread for up to the [`stall_timeout`](crate::NodeBuilder::stall_timeout), even if that is
+    /// the runtime's only worker. On a `current_thread` runtime it would stop the node too, so use `spawn_blocking` there.
     ///
     /// # Compiler errors
     ///
@@ -334,6 +339,11 @@ impl Consumer {
         }
     }
 
+    /// Shows for a while that messages may have been counted twice.
+    pub(super) fn doubt_count(&self) {
+        self.update(|it| it.doubted_until = clock::now() + SHOWN_FOR);
+    }
+
     pub(super) fn end_wait(&self) {
         self.update(|it| it.wait = None);
     }
@@ -369,12 +379,14 @@ impl Consumer {
         self.node.log(format!("consumer {}: {text}", self.name));
     }
 
+    #[track_caller]
     pub(super) fn warn(&self, text: &str) {
         let line = format!("consumer {}: {text}", self.name);
         self.endpoint.log.warn(&line);
     }
 
     /// Logs the 1st, 10th, 100th and so on of each kind of warning.
+    #[track_caller]
     pub(super) fn warn_rarely(&self, kind: &'static str, text: impl FnOnce() -> String) {
         if let Some(text) = self.rarely(kind, text) {
             self.warn(&text);

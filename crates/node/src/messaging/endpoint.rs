@@ -42,7 +42,7 @@ impl Endpoint {
     pub(crate) async fn options(&self) -> Result<mqtt::Options> {
         let mut options = self.mqtt.clone().needing_broker()?.first();
         options.progress_timeout = Some(PROGRESS_TIMEOUT.max(options.keep_alive));
-        options.ping_timeout = None;
+        (options.ping_timeout, options.follows_reconnects) = (None, true);
         if self.has_one_connection.get().is_none() && options.has_login() {
             let answer = mqtt::takes_username_as_client_id(&options).await;
             self.has_one_connection.get_or_init(|| answer == Some(true));

@@ -5,15 +5,17 @@
 use std::time::Duration;
 
 use mqtt::Events;
-use replica::consumer::Receipts;
-use replica::{Action, KeyRange, Transaction};
+use replica::consumer::{Receipt, Receipts};
+use replica::{Action, KeyRange, RangeRequest, Transaction};
 
 use super::consumer::Consumer;
 use super::loss_watch::LossWatch;
+use super::retained::SideConnection;
 use super::traits::trial;
 use super::{MessagingError, Output, PublishOptions};
 use crate::brokers::setup::random;
 use crate::error::{Error, Result};
+use crate::state::kv::Kv;
 
 /// The key of the receipt, and the end of the stamp's topic.
 const RECEIPT: &str = "receipt";
@@ -38,30 +40,33 @@ pub(super) struct Exact {
 }
 
 impl Exact {
+    /// Reads the receipt of the last commit.
+    pub(super) async fn load(consumer: &Consumer, kv: &Kv) -> Result<Receipt> {
+        // Unlike a read, this waits for a commit of the last connection whose outcome is unknown.
+        let barrier = Action::get(KeyRange::Key(consumer.key().into()));
+        kv.transact(Transaction::of([barrier])).await?;
+        let key = KeyRange::Key(consumer.subkey(RECEIPT).into());
+        let record = kv
+            .range_as_leader(RangeRequest::all(key))
+            .await?
+            .pairs
+            .pop();
+        let receipt = record.and_then(|it| serde_json::from_slice(&it.value).ok());
+        Ok(receipt.unwrap_or_default())
+    }
+
     /// Finds out which messages have been committed. Call this before subscribing.
     pub(super) async fn resume(
         consumer: &Consumer,
         out: &Output,
         events: &Events,
         losses: &mut LossWatch<'_>,
+        (receipt, side): (Receipt, Option<SideConnection>),
     ) -> Result<Exact> {
-        let loading = async {
-            // Unlike a read, this waits for a commit of the last connection whose outcome is unknown.
-            out.kv()
-                .transact(Transaction::of([Action::get(KeyRange::Key(
-                    consumer.key().into(),
-                ))]))
-                .await?;
-            out.kv().get(consumer.subkey(RECEIPT)).await
-        };
-        let (record, stamp, ()) = tokio::try_join!(
-            loading,
-            read_stamp(consumer, out),
-            round_trip(consumer, out)
-        )?;
-        let receipt = record.and_then(|it| serde_json::from_slice(&it.value).ok());
+        let (stamp, ()) =
+            tokio::try_join!(read_stamp(consumer, out, side), round_trip(consumer, out))?;
         let mut exact = Exact {
-            receipts: Receipts::resume(receipt.unwrap_or_default(), stamp.as_deref()),
+            receipts: Receipts::resume(receipt, stamp.as_deref()),
             is_trusted: stamp.is_some(),
             conflicts: 0,
         };
@@ -74,22 +79,23 @@ impl Exact {
         }
         if exact.is_trusted && exact.receipts.is_unsure() {
             losses.add(0);
+            consumer.doubt_count();
             consumer.warn(
                 "the broker or the cluster has gone back to an older state, so messages may be lost or counted twice; \
                  stop Mosquitto in an orderly way, or lower its autosave_interval",
             );
         }
         if (!exact.is_trusted || !events.has_message()) && exact.receipts.has_expired(None) {
-            exact.delete_receipt(consumer, out).await?;
+            let retired = exact.receipts.retire();
+            store_receipt(consumer, out, retired).await?;
         }
+        consumer.update(|it| it.is_inexact = !exact.is_trusted);
         Ok(exact)
     }
 
     pub(super) async fn delete_receipt(&mut self, consumer: &Consumer, out: &Output) -> Result<()> {
-        // The broker must have all PUBACKs first.
         round_trip(consumer, out).await?;
-        let delete = Action::Delete(KeyRange::Key(consumer.subkey(RECEIPT).into()));
-        out.kv().transact(Transaction::of([delete])).await?;
+        store_receipt(consumer, out, None).await?;
         self.receipts = Receipts::default();
         Ok(())
     }
@@ -155,8 +161,25 @@ fn check_only_overwritten(changes: &mut Transaction) {
     });
 }
 
+/// Replaces or deletes the receipt. The broker must have all PUBACKs first.
+async fn store_receipt(consumer: &Consumer, out: &Output, receipt: Option<Receipt>) -> Result<()> {
+    let key = consumer.subkey(RECEIPT);
+    let action = match receipt {
+        Some(it) => Action::put(
+            key,
+            serde_json::to_vec(&it).expect("a receipt is plain data"),
+        ),
+        None => Action::Delete(KeyRange::Key(key.into())),
+    };
+    out.kv().transact(Transaction::of([action])).await.map(drop)
+}
+
 /// Returns the broker's stamp, or `None` with a warning if the count cannot be exact there.
-async fn read_stamp(consumer: &Consumer, out: &Output) -> Result<Option<String>> {
+async fn read_stamp(
+    consumer: &Consumer,
+    out: &Output,
+    mut side: Option<SideConnection>,
+) -> Result<Option<String>> {
     let trial = trial(&consumer.endpoint, consumer.own_topic.clone())
         .await
         .ok_or(Error::Closed)?;
@@ -165,7 +188,7 @@ async fn read_stamp(consumer: &Consumer, out: &Output) -> Result<Option<String>>
         let stamp;
         (is_sequential, stamp) = tokio::join!(
             consumer.traits().test_ids(&trial),
-            consumer.swap_retained(consumer.topic(STAMP), None)
+            consumer.swap_retained_on(side.take(), consumer.topic(STAMP), None)
         );
         match (is_sequential, stamp) {
             (Some(true), Some(stamp)) => return Ok(Some(stamp)),
@@ -195,7 +218,7 @@ pub(super) async fn settled(out: &Output) -> Result<()> {
 }
 
 /// Waits until the broker has processed all that was sent, and all that it sent before has arrived.
-async fn round_trip(consumer: &Consumer, out: &Output) -> Result<()> {
+pub(super) async fn round_trip(consumer: &Consumer, out: &Output) -> Result<()> {
     settled(out).await?;
     out.publisher()
         .unsubscribe_inherited(vec![consumer.topic(STAMP)]);

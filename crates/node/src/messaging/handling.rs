@@ -3,13 +3,16 @@
 use std::fmt::Display;
 use std::sync::Arc;
 
+use mqtt::rt;
 use tokio::time::timeout;
 
 use super::call_watch::Excuse;
 use super::consumer::Consumer;
 use super::inbox::Inbox;
+use super::traits::BrokerTraits;
 use super::window::{Call, Setback};
-use super::{Message, Output};
+use super::{Message, Output, only_worker};
+use crate::boxed::boxed;
 use crate::error::Error;
 use crate::handle::lead::unless_closed;
 use crate::handle::leadership::Leadership;
@@ -27,6 +30,12 @@ pub(super) async fn run<T, E: From<Error> + Display>(
     let node = &consumer.node;
     let worker = Worker::consuming(node, &consumer.name, &consumer.filters).await;
     let worker = worker.ok_or_else(|| consumer.already_running())?;
+    let may_block = !consumer.options.never_blocks && only_worker::is_on_only_worker().await;
+    if consumer.options.is_exact {
+        // On a standby too, or it would delay a failover.
+        let (endpoint, topic) = (Arc::clone(&consumer.endpoint), consumer.own_topic.clone());
+        rt::spawn(boxed(BrokerTraits::test_ids_ahead(endpoint, topic)));
+    }
     let mut inbox = Box::new(Inbox::new(&consumer));
     while let Some(leadership) = unless_closed(node.leadership().await)?.map(Arc::new) {
         let handling = Box::pin(handle(
@@ -36,6 +45,7 @@ pub(super) async fn run<T, E: From<Error> + Display>(
             argument,
             &mut handler,
         ));
+        let handling = only_worker::run(handling, may_block);
         let done = worker
             .attempt(&leadership, || handling, |done| done.is_err())
             .await;

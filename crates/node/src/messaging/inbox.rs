@@ -1,12 +1,14 @@
 //! The leader's connection to a consumer's session.
 //!
 //! ```text
-//! read the recorded filters ─► CONNECT ─► check the lease ─► SUBSCRIBE ─► unsubscribe from dropped filters, record
-//!                                 ▲                              └─► messages …
-//!                                 └──── the connection breaks, or its buffer has overflowed
+//! CONNECT, read the records ─► check the lease ─► SUBSCRIBE ─► unsubscribe from dropped filters, record
+//!    ▲                                               └─► messages …
+//!    └──── the connection breaks, or its buffer has overflowed
 //! ```
 //!
-//! Every connection subscribes, even to a session that is present: a leader may have died right after creating it.
+//! Every connection subscribes, even to a session that is present: a leader may have died right after creating it. But
+//! with MQTT 3.1.1 each SUBSCRIBE adds all retained messages to the broker's queue. So a connection that finds a backlog
+//! subscribes only after that, and a handler that keeps failing does not fill the queue.
 
 use std::convert::Infallible;
 use std::future::poll_fn;
@@ -19,12 +21,12 @@ use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::consumer::Consumer;
-use super::exact::{Exact, STAMP, settled};
+use super::exact::{Exact, STAMP, round_trip, settled};
 use super::idle_check::{IdleAction, IdleCheck};
 use super::loss_watch::LossWatch;
 use super::message::call_error;
+use super::prepared::Prepared;
 use super::recorded_filters::RecordedFilters;
-use super::stored_attempts::StoredAttempts;
 use super::time_slice::TimeSlice;
 use super::traits::BrokerTraits;
 use super::window::Window;
@@ -55,6 +57,9 @@ const PAUSE_COMMITS: u32 = 2;
 const CONNECT_LIMIT: Duration = Duration::from_secs(8);
 const CONNECT_COMMITS: u32 = 10;
 
+/// How long a backlog may put off the SUBSCRIBE of MQTT 3.1.1.
+const SUBSCRIBE_DELAY: Duration = Duration::from_secs(60);
+
 /// How many messages may wait. It is well below the number of packet ids, so that no two of them share one.
 const MAX_WAITING: usize = 1 << 14;
 
@@ -77,6 +82,8 @@ struct Connection {
     leadership: Arc<Leadership>,
     /// How many filters the broker has granted.
     granted: usize,
+    /// Set while the SUBSCRIBE is put off. The filters count as granted meanwhile.
+    subscribe_by: Option<Instant>,
     /// Whether any message has come that needs an acknowledgement.
     awaits_ack: bool,
     /// No further message follows on this connection.
@@ -173,9 +180,20 @@ impl<'a> Inbox<'a> {
                 if self.consumer.options.retained && !self.has_begun {
                     self.has_begun = settled(&out).await.is_ok();
                 }
+                if connection
+                    .subscribe_by
+                    .is_some_and(|at| at <= Instant::now())
+                    && out.is_active()
+                {
+                    connection.subscribe(self.consumer)?;
+                }
                 connection.next_event(self.consumer).await?
             };
             let Some(event) = event else {
+                if let Some(at) = &mut connection.subscribe_by {
+                    *at = Instant::now();
+                    continue;
+                }
                 self.losses.on_pause(out.publisher());
                 self.losses.report(|| out.kv(), false).await;
                 self.check_idle(&out);
@@ -244,6 +262,7 @@ impl<'a> Inbox<'a> {
             && self.losses.may_be_copy(&message.topic)
         {
             message.duplicate = true;
+            self.consumer.doubt_count();
             self.consumer.warn_rarely("copy", || format!(
                 "two of its filters, or a new and a former one, match {:?}, so such messages may have been counted twice; \
                  let no filters overlap, or use MQTT 3.1.1",
@@ -275,7 +294,6 @@ impl<'a> Inbox<'a> {
         Box::pin(async move {
             self.consumer.set_step(Step::Connecting);
             sleep(RETRY_PAUSE * ((1 << self.hang_ups.min(MAX_HANG_UPS)) - 1)).await;
-            tokio::join!(self.recorded.load(self.consumer), self.losses.load());
             let options = session_options(
                 self.consumer.endpoint.options().await?,
                 &self.consumer.options,
@@ -285,84 +303,108 @@ impl<'a> Inbox<'a> {
                 None => SessionSetup::without_will(self.consumer.client_id(), Vec::new()),
             };
             let (publisher, mut events) = mqtt::connect(options, move |_| setup.clone())?;
-            tokio::select! {
-                connected = until_connected(self.consumer, &mut events) => connected?,
-                never = report_unreachable(self.consumer) => match never {},
-            }
+            let (consumer, kv) = (self.consumer, leadership.kv());
+            let connecting = async {
+                tokio::select! {
+                    connected = until_connected(consumer, &mut events) => connected,
+                    never = report_unreachable(consumer) => match never {},
+                }
+            };
+            let fetching = async {
+                let prepared = Box::pin(Prepared::fetch(consumer, &kv));
+                Ok(tokio::join!(prepared, self.recorded.load(consumer), self.losses.load()).0)
+            };
+            let ((), prepared) = tokio::try_join!(connecting, fetching)?;
             if !publisher.is_resumed() {
                 self.on_new_session();
             }
             self.losses.on_connected(publisher.is_resumed());
             let out = Output::new(publisher, leadership);
-            let mut window = Window::new(out.clone());
-            if out.is_active() {
-                self.consumer
-                    .unless_interrupted(self.open(&mut window, &events).await, &out)?;
-            }
-            let Consumer {
-                endpoint,
-                own_topic,
-                ..
-            } = self.consumer;
-            let testing = BrokerTraits::test(Arc::clone(endpoint), own_topic.clone());
-            rt::spawn(boxed(testing));
-            Ok(Connection {
+            let mut connection = Connection {
                 events,
-                window,
+                window: Window::new(out.clone()),
                 leadership: Arc::clone(leadership),
                 granted: 0,
+                subscribe_by: None,
                 awaits_ack: false,
                 has_overflowed: false,
                 idle: IdleCheck::default(),
-            })
+            };
+            if let Some(prepared) = consumer.unless_interrupted(prepared, &out)?
+                && out.is_active()
+            {
+                let opened = Box::pin(self.open(&mut connection, prepared)).await;
+                consumer.unless_interrupted(opened, &out)?;
+            }
+            let testing =
+                BrokerTraits::test(Arc::clone(&consumer.endpoint), consumer.own_topic.clone());
+            rt::spawn(boxed(testing));
+            Ok(connection)
         })
     }
 
     /// Subscribes, and does what the options ask for on a new connection.
-    async fn open(&mut self, window: &mut Window, events: &Events) -> Result<()> {
-        let (consumer, out) = (self.consumer, window.out.clone());
+    async fn open(&mut self, connection: &mut Connection, mut prepared: Prepared) -> Result<()> {
+        let (consumer, out) = (self.consumer, connection.window.out.clone());
         let (options, publisher) = (&consumer.options, out.publisher());
-        if options.is_exact {
-            window.exact = Some(Exact::resume(consumer, &out, events, &mut self.losses).await?);
-        }
-        let filters = consumer
-            .filters
-            .iter()
-            .map(|it| (it.clone(), Qos::AtLeastOnce));
-        publisher
-            .subscribe(filters)
-            .map_err(|error| call_error(error.into(), ""))?;
-        if options.dead_letter.is_some() {
-            let stored = window
-                .attempts
-                .insert(StoredAttempts::load(consumer, &out.kv()).await?);
-            if let Some((record, refusal)) =
-                stored.attempts.record.as_mut().zip(self.refusal.take())
-            {
-                record.cause = Some(refusal);
-            }
-        }
-        if let Some(will) = availability(options) {
-            // After the SUBACK, so that no message is missed which follows the birth.
-            publisher.flushed_unless_ended().await;
-            will.publish_birth(publisher);
-        }
+        let was_subscribed = publisher.is_resumed() && self.recorded.are_current();
         self.has_begun &= publisher.is_resumed();
-        if options.retained && !self.has_begun {
-            // After the SUBACK, so that no update falls between the two.
-            publisher.flushed_unless_ended().await;
-            let pass = async {
-                match options.dead_letter {
-                    Some(_) => StoredAttempts::begin_pass(consumer, &out.kv())
-                        .await
-                        .map(Some),
-                    None => Ok(None),
-                }
+        let (is_beginning, will) = (options.retained && !self.has_begun, availability(options));
+        let subscribing = async {
+            let may_wait = was_subscribed && !publisher.is_v5();
+            if let Some(loaded) = prepared.exact {
+                let resumed =
+                    Exact::resume(consumer, &out, &connection.events, &mut self.losses, loaded);
+                connection.window.exact = Some(resumed.await?);
+            } else if may_wait {
+                round_trip(consumer, &out).await?;
+            }
+            if may_wait && connection.events.has_message() {
+                connection.granted = consumer.filters.len();
+                connection.subscribe_by = Some(Instant::now() + SUBSCRIBE_DELAY);
+                consumer.set_step(Step::Waiting);
+            } else {
+                connection.subscribe(consumer)?;
+            }
+            // So that no message is missed which follows the birth or the retained messages.
+            if !was_subscribed && (is_beginning || will.is_some()) {
+                publisher.flushed_unless_ended().await;
+            }
+            will.iter().for_each(|it| it.publish_birth(publisher));
+            Result::Ok(())
+        };
+        let reading = async {
+            if !is_beginning {
+                return Ok(None);
+            }
+            let (reading, kv) = (
+                consumer.read_retained(prepared.retained_connection),
+                out.kv(),
+            );
+            let (retained, saved) = match &mut prepared.retained_attempts {
+                Some(pass) => tokio::join!(reading, pass.save(&kv)),
+                None => (reading.await, Ok(())),
             };
-            let (retained, pass) = tokio::join!(consumer.read_retained(), pass);
-            let retained = retained.ok_or(MessagingError::Interrupted)?;
+            saved.and(retained.map(Some).ok_or(MessagingError::Interrupted.into()))
+        };
+        let retained = match was_subscribed {
+            true => tokio::try_join!(subscribing, reading)?.1,
+            false => {
+                subscribing.await?;
+                reading.await?
+            }
+        };
+        let window = &mut connection.window;
+        window.attempts = prepared.attempts;
+        if let Some(stored) = &mut window.attempts
+            && let Some((record, refusal)) =
+                stored.attempts.record.as_mut().zip(self.refusal.take())
+        {
+            record.cause = Some(refusal);
+        }
+        if let Some(retained) = retained {
             window
-                .push_retained(retained, Instant::now(), pass?)
+                .push_retained(retained, prepared.retained_attempts)
                 .await?;
         }
         if options.retain_as_published && !publisher.is_v5() {
@@ -572,6 +614,16 @@ async fn report_unreachable(consumer: &Consumer) -> Infallible {
 }
 
 impl Connection {
+    fn subscribe(&mut self, consumer: &Consumer) -> Result<()> {
+        (self.granted, self.subscribe_by) = (0, None);
+        let filters = consumer
+            .filters
+            .iter()
+            .map(|it| (it.clone(), Qos::AtLeastOnce));
+        let subscribed = self.window.out.publisher().subscribe(filters);
+        subscribed.map_err(|error| call_error(error.into(), ""))
+    }
+
     /// Returns the next event, or `None` if the handler is to be called with the messages so far.
     async fn next_for_batch(&mut self, consumer: &Consumer) -> Option<Event> {
         if self.window.is_full(consumer) {

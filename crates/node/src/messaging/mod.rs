@@ -35,7 +35,7 @@
 //! comes from a certificate, that cannot be detected, and the log reports repeated disconnects instead.
 //!
 //! A message must cross the link within a minute, or within the keep-alive if that is longer. A silent broker is given
-//! up after the same time.
+//! up after the same time, or within a second or two once another connection of the node has had to reconnect.
 //!
 //! # Watching a consumer
 //!
@@ -88,8 +88,10 @@ mod idle_check;
 mod inbox;
 mod loss_watch;
 mod message;
+mod only_worker;
 mod options;
 mod output;
+mod prepared;
 mod recorded_filters;
 mod retained;
 mod stored_attempts;

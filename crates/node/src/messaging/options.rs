@@ -22,6 +22,7 @@ pub struct ConsumeOptions {
     pub(super) retained: bool,
     pub(super) retain_as_published: bool,
     pub(super) availability: Option<String>,
+    pub(crate) never_blocks: bool,
 }
 
 impl ConsumeOptions {
@@ -58,8 +59,8 @@ impl ConsumeOptions {
     /// three such repeats in a row, and if one message reads more than 128 keys. Each read was still current when it was
     /// made, and no write is lost.
     ///
-    /// This needs Mosquitto, and was tested on 2.0.11 and 2.0.20. In these cases the consumer warns, and may count a
-    /// message again with [`redelivered`](super::Message::redelivered) set:
+    /// This needs Mosquitto, and was tested on 2.0.11 and 2.0.20. In these cases the consumer warns, its verdict is not
+    /// ok, and it may count a message again with [`redelivered`](super::Message::redelivered) set:
     ///
     /// - The broker is of another kind.
     /// - The broker has crashed and restored an older file.

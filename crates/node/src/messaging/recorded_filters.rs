@@ -30,6 +30,11 @@ impl RecordedFilters {
         self.record.is_some()
     }
 
+    /// Whether the last leader has subscribed to the same filters.
+    pub(super) fn are_current(&self) -> bool {
+        self.exist() && !self.is_outdated
+    }
+
     /// Updates the retained copy. A cluster of `elect` that was formed anew has lost the key, and learns from the old copy.
     pub(super) async fn swap_copy(&mut self, consumer: &Consumer) {
         if std::mem::take(&mut self.is_copy_outdated) {

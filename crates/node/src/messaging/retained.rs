@@ -6,11 +6,12 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use mqtt::{Event, Events, Publisher, Qos};
+use mqtt::{Event, Events, Publisher, Qos, rt};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::consumer::Consumer;
 use super::{BUFFER_BYTES, Message};
+use crate::boxed::boxed;
 use crate::brokers::setup::plain_session;
 use crate::error::Error;
 
@@ -20,6 +21,8 @@ const ANSWER_COMMITS: u32 = 4;
 
 /// MQTT does not mark the last retained message, so a pause of this length counts as the end.
 const END_PAUSE: Duration = Duration::from_millis(100);
+
+pub(super) type SideConnection = (Publisher, Events);
 
 impl Consumer {
     /// A topic that belongs to this consumer.
@@ -35,37 +38,55 @@ impl Consumer {
     ///
     /// Returns `None` if the broker forbids the topic or does not answer.
     pub(super) async fn swap_retained(&self, topic: String, new: Option<String>) -> Option<String> {
-        let (publisher, mut events) = self.side_connection(std::slice::from_ref(&topic)).await?;
-        let retain = new.is_some();
+        self.swap_retained_on(None, topic, new).await
+    }
+
+    /// The same, on a connection that may have been opened ahead.
+    pub(super) async fn swap_retained_on(
+        &self,
+        side: Option<SideConnection>,
+        topic: String,
+        new: Option<String>,
+    ) -> Option<String> {
+        let (publisher, mut events) = self.side_connection(side).await?;
         publisher
-            .publish(
-                topic,
-                new.map_or(Bytes::new(), Bytes::from),
-                Qos::AtLeastOnce,
-                retain,
-            )
+            .subscribe([(topic.clone(), Qos::AtLeastOnce)])
             .ok()?;
-        // Either the old message comes first, or the echo of the new one.
-        let first = timeout(self.answer_timeout(), async {
-            loop {
+        let (retain, payload) = (new.is_some(), new.map_or(Bytes::new(), Bytes::from));
+        // Either the old message comes first, or the echo of the new one. It may even overtake the SUBACK.
+        let first = timeout(2 * self.answer_timeout(), async {
+            let (mut old, mut is_subscribed) = (None, false);
+            while old.is_none() || !is_subscribed {
                 match events.next().await? {
-                    Event::Message(it) if it.retained => {
-                        return Some(String::from_utf8_lossy(&it.payload).into_owned());
+                    Event::Subscribed { .. } => {
+                        is_subscribed = true;
+                        publisher
+                            .publish(&*topic, payload.clone(), Qos::AtLeastOnce, retain)
+                            .ok()?;
                     }
-                    Event::Message(_) => return Some(String::new()),
-                    Event::PublishRefused { .. } | Event::Disconnected { .. } => return None,
+                    Event::Message(it) if it.retained => {
+                        old = Some(String::from_utf8_lossy(&it.payload).into_owned());
+                    }
+                    Event::Message(_) => old = old.or(Some(String::new())),
+                    Event::SubscribeRefused { .. }
+                    | Event::PublishRefused { .. }
+                    | Event::Disconnected { .. } => return None,
                     _ => {}
                 }
             }
+            old
         });
         let old = first.await.ok().flatten();
-        publisher.disconnect().await;
+        match retain {
+            true => publisher.disconnect().await,
+            false => close((publisher, events)),
+        }
         old
     }
 
     /// Returns the retained messages that match the filters, or `None` if the connection fails.
-    pub(super) async fn read_retained(&self) -> Option<Vec<Message>> {
-        let (publisher, mut events) = self.side_connection(&[]).await?;
+    pub(super) async fn read_retained(&self, side: Option<SideConnection>) -> Option<Vec<Message>> {
+        let (publisher, mut events) = self.side_connection(side).await?;
         // With QoS 1, Mosquitto would drop all that exceed its queue.
         publisher
             .subscribe(self.filters.iter().map(|it| (it.clone(), Qos::AtMostOnce)))
@@ -99,7 +120,7 @@ impl Consumer {
                 messages.len()
             ));
         }
-        publisher.disconnect().await;
+        close((publisher, events));
         Some(messages)
     }
 
@@ -107,7 +128,14 @@ impl Consumer {
         ANSWER_TIMEOUT.max(ANSWER_COMMITS * self.node.kv().commit_time())
     }
 
-    async fn side_connection(&self, filters: &[String]) -> Option<(Publisher, Events)> {
+    /// Opens a connection, unless there is one.
+    pub(super) async fn side_connection(
+        &self,
+        open: Option<SideConnection>,
+    ) -> Option<SideConnection> {
+        if open.is_some() {
+            return open;
+        }
         let (mut options, id) = (
             self.endpoint.options().await.ok()?,
             self.endpoint.client_id().ok()?,
@@ -116,11 +144,19 @@ impl Consumer {
         plain_session(
             options,
             move |_| id.clone(),
-            filters,
+            &[],
             self.answer_timeout(),
             Error::Closed,
         )
         .await
         .ok()
     }
+}
+
+/// Disconnects in the background, which saves a new leader a round trip.
+fn close((publisher, events): SideConnection) {
+    rt::spawn(boxed(async move {
+        publisher.disconnect().await;
+        drop(events);
+    }));
 }

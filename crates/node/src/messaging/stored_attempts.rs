@@ -42,15 +42,14 @@ impl StoredAttempts {
         Ok(loaded)
     }
 
-    /// Begins or continues a pass over the retained messages.
-    pub(super) async fn begin_pass(consumer: &Consumer, kv: &Kv) -> Result<StoredAttempts> {
+    /// Reads the record of the retained messages. Saving it begins a pass.
+    pub(super) async fn load_pass(consumer: &Consumer, kv: &Kv) -> Result<StoredAttempts> {
         let mut loaded = StoredAttempts::read(consumer.subkey(PASS_KEY), kv).await?;
         let pass = Pass {
             is_repeat: loaded.stored.is_some(),
             ..loaded.parse().unwrap_or_default()
         };
         (loaded.attempts, loaded.pass) = (Attempts::resume(pass.attempt.clone()), Some(pass));
-        loaded.save(kv).await?;
         Ok(loaded)
     }
 

@@ -14,6 +14,8 @@ use crate::brokers::session_trial::SessionTrial;
 pub(super) struct BrokerTraits {
     /// Whether a gap in the packet ids means that messages were dropped.
     pub(super) skips_ids: OnceLock<bool>,
+    /// Locked while that is tested. Two tests at once would see each other's messages.
+    id_test: AssertUnwindSafe<Mutex<()>>,
     is_unfit: AtomicBool,
     /// Whether the broker has kept a message for an absent session. Locked while the tests run.
     has_passed: AssertUnwindSafe<Mutex<bool>>,
@@ -26,16 +28,24 @@ impl BrokerTraits {
     }
 
     pub(super) fn is_testing(&self) -> bool {
-        self.has_passed.try_lock().is_err()
+        self.has_passed.try_lock().is_err() || self.id_test.try_lock().is_err()
     }
 
     /// Returns whether the broker numbers messages in sequence, and tests that if it is not known yet.
     pub(super) async fn test_ids(&self, trial: &SessionTrial) -> Option<bool> {
+        let _testing = self.id_test.lock().await;
         if let Some(skips_ids) = self.skips_ids.get() {
             return Some(*skips_ids);
         }
         let skips_ids = trial.skips_ids().await?;
         Some(*self.skips_ids.get_or_init(|| skips_ids))
+    }
+
+    pub(super) async fn test_ids_ahead(endpoint: Arc<Endpoint>, topic: String) -> Option<bool> {
+        endpoint
+            .traits
+            .test_ids(&trial(&endpoint, topic).await?)
+            .await
     }
 
     /// Runs the tests that have no result yet. It repeats a failed one, since the broker may have new settings.

@@ -133,7 +133,6 @@ impl Window {
     pub(super) async fn push_retained(
         &mut self,
         mut messages: Vec<Message>,
-        arrived: Instant,
         mut attempts: Option<StoredAttempts>,
     ) -> Result<()> {
         if let Some(stored) = &mut attempts {
@@ -145,7 +144,7 @@ impl Window {
         }
         (self.retained, self.retained_attempts) = (messages.len(), attempts);
         for message in messages {
-            self.push(message, None, arrived);
+            self.push(message, None, Instant::now());
         }
         Ok(())
     }

@@ -673,7 +673,7 @@ impl Kv {
     ///
     /// That state has every acknowledged write once the leadership has committed one of its own. A later commit through
     /// this handle shows that it still lasted.
-    pub(super) async fn range_as_leader(&self, request: RangeRequest) -> Result<RangeReading> {
+    pub(crate) async fn range_as_leader(&self, request: RangeRequest) -> Result<RangeReading> {
         if let Asks::OwnNode(node) = &self.asks
             && request.range.check_size().is_ok()
             && !self.has_lost_leadership()

@@ -7,6 +7,7 @@ mod counter;
 #[cfg(unix)]
 mod faults;
 #[cfg(unix)]
+mod limits;
 mod load;
 #[cfg(unix)]
 mod losses;

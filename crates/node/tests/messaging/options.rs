@@ -5,7 +5,9 @@ use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
 use raft_over_mqtt::Version;
 use raft_over_mqtt::messaging::{ConsumeOptions, Properties, PublishOptions};
-use testkit::{Broker, SlowPath, Text, program_or_skip, require, require_mosquitto};
+use testkit::{
+    Broker, SlowPath, Text, program_or_skip, require, require_mosquitto, wait_for_answer,
+};
 
 use super::consumer::lone_node;
 use crate::common::consumers::{
@@ -49,12 +51,29 @@ async fn a_committed_message_is_skipped_unless_the_broker_has_gone_back() {
     client.publish("in", "1").await.unwrap();
     broker.terminate();
     broker.restart();
-    let (_, mut batches) = count(node.clone(), exact);
+    let (mut consumer, _) = count(node.clone(), exact.clone());
     until_total(&node, "101").await;
+    // A connection that finds no message waiting must still notice the older file later.
+    let mut rounds = 0..10;
+    let mut batches = loop {
+        rounds.next().expect("the receipt is retired");
+        stop(consumer).await;
+        let batches;
+        (consumer, batches) = count(node.clone(), exact.clone());
+        let receipt = async || {
+            node.get_str("_/consumer/test/receipt")
+                .await
+                .unwrap()
+                .unwrap()
+        };
+        // The first one may get the last message again, if its acknowledgement was cut off.
+        if wait_for_answer(SOON / 10, async || receipt().await.contains("retired")).await {
+            break batches;
+        }
+    };
     assert!(!has_warned(&node, "older state"));
     broker.kill();
     broker.restart();
-    assert_eq!(within(SOON, batches.recv()).await.unwrap().len(), 1);
     assert!(within(SOON, batches.recv()).await.unwrap()[0].redelivered);
     assert!(has_warned(&node, "older state"));
 }

@@ -179,10 +179,15 @@ fn judge_consumer(
             "has lost messages in the last ten minutes",
             "the leaders' logs name the cause, which is usually a full queue (Mosquitto: raise max_queued_messages)",
         ),
-        Some((it, _)) if cx.now < it.inexact_until => (
+        Some((it, _)) if cx.now < it.doubted_until => (
             active,
-            "cannot count exactly, and may count messages twice",
-            "the leader's log names the cause. An exact count needs Mosquitto, and filters that do not overlap",
+            "may have counted messages twice in the last ten minutes",
+            "the leader's log names the cause, which is usually two filters that overlap",
+        ),
+        Some((it, _)) if it.is_inexact => (
+            active,
+            "cannot count exactly, since it cannot recognise repeated messages on this broker",
+            "use Mosquitto, and let the nodes read and write PREFIX/CLUSTER/consumers/+",
         ),
         Some(_) => return (active, None),
     };

@@ -99,7 +99,7 @@ impl World {
             && self.omitted != Omitted::Expiry
         {
             self.step()?;
-            (self.receipt, receipts) = Default::default();
+            self.receipt = receipts.retire().map(|it| (it, receipts.retained(0)));
         }
         self.step()?;
         self.broker.is_subscribed = true;
@@ -202,6 +202,23 @@ fn each_precaution_is_needed() {
             "{omitted:?}"
         );
     }
+}
+
+#[test]
+fn a_retired_receipt_skips_nothing_but_still_shows_an_older_file() {
+    let receipt = Receipts::default().receipt(7, vec![(500, 0)]);
+    let mut receipts = Receipts::resume(receipt, Some("7"));
+    assert!(receipts.has_expired(None));
+    let retired = receipts.retire().unwrap();
+
+    let mut receipts = Receipts::resume(retired.clone(), Some("7"));
+    assert!(!receipts.is_unsure() && !receipts.has_expired(None));
+    assert_eq!(receipts.judge(500, 0, true), Judgement::New);
+
+    let mut receipts = Receipts::resume(retired, Some("6"));
+    assert!(receipts.is_unsure());
+    assert_eq!(receipts.judge(480, 0, false), Judgement::Doubtful);
+    assert_eq!(receipts.retire(), None);
 }
 
 #[test]

@@ -11,7 +11,8 @@
 //! - **A broker that restores an older file** hands out recent ids again. That file also has an older *stamp*, a retained
 //!   message with a random number. The receipt counts only if the broker has its stamp, which followed those messages.
 //! - **A new session** starts at 1. It gets no message before a leader subscribes, and a leader that finds no message
-//!   waiting deletes the receipt before it subscribes.
+//!   waiting *retires* the receipt before it subscribes. That keeps only its stamp and its last id, by which an older
+//!   file is still noticed.
 //! - **Ids wrap.** Each commit replaces the receipt, and one that falls far behind is deleted.
 //!
 //! One case remains. If the broker drops almost exactly 65,535 messages in a row, an equal message can get an id of the
@@ -28,6 +29,15 @@ pub struct Receipt {
     messages: Vec<(u16, u32)>,
     /// The messages up to this id may have been committed before the broker went back.
     doubtful_until: Option<u16>,
+    /// The last id of a retired receipt.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    retired_at: Option<u16>,
+}
+
+impl Receipt {
+    fn last(&self) -> Option<u16> {
+        self.messages.last().map(|(id, _)| *id).or(self.retired_at)
+    }
 }
 
 /// What to do with a message.
@@ -57,7 +67,7 @@ impl Receipts {
     /// Begins a connection. `retained` is the broker's stamp, or `None` if it has none or is not trusted.
     pub fn resume(receipt: Receipt, retained: Option<&str>) -> Receipts {
         let stamp = format!("{:x}", receipt.stamp);
-        let last = receipt.messages.last().map(|(id, _)| *id);
+        let last = receipt.last();
         match retained.is_some_and(|it| it.split(' ').any(|it| it == stamp)) {
             true => Receipts {
                 stamp: Some(receipt.stamp),
@@ -78,15 +88,32 @@ impl Receipts {
         self.last.is_some() && self.stamp.is_none()
     }
 
-    /// Whether the stored receipt has to be deleted first. `next` is the id of the next message, or `None` before
+    /// Whether the stored receipt has to be deleted or retired first. `next` is the id of the next message, or `None` before
     /// subscribing to a session in which no message waits.
     pub fn has_expired(&self, next: Option<u16>) -> bool {
         let is_far = |last, next| {
             (IDS / 4..IDS / 2).contains(&distance(last, next))
                 && self.expected.iter().all(|(id, _)| *id != next)
         };
-        self.last
-            .is_some_and(|last| next.is_none_or(|next| is_far(last, next)))
+        self.last.is_some_and(|last| match next {
+            Some(next) => is_far(last, next),
+            None => self.is_unsure() || !self.expected.is_empty(),
+        })
+    }
+
+    /// Retires the receipt. Returns what to store in its place, or `None` if the broker does not have its stamp.
+    pub fn retire(&mut self) -> Option<Receipt> {
+        let (stamp, last) = (self.stamp, self.stamp.and(self.last));
+        *self = Receipts {
+            stamp,
+            last,
+            ..Receipts::default()
+        };
+        Some(Receipt {
+            stamp: stamp?,
+            retired_at: last,
+            ..Receipt::default()
+        })
     }
 
     /// Judges the messages for the handler, in their order.
@@ -116,12 +143,13 @@ impl Receipts {
             stamp,
             messages,
             doubtful_until: self.doubtful_until.filter(|_| is_doubtful),
+            retired_at: None,
         }
     }
 
     /// The receipt has been committed.
     pub fn on_committed(&mut self, receipt: &Receipt) {
-        self.last = receipt.messages.last().map(|(id, _)| *id);
+        self.last = receipt.last();
         (self.stamp, self.doubtful_until) = (Some(receipt.stamp), receipt.doubtful_until);
     }
 

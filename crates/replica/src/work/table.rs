@@ -45,8 +45,10 @@ pub struct ConsumerProgress {
     pub expired: u64,
     /// Since when the handler has been answering "not now", and its latest cause.
     pub wait: Option<(Time, Arc<str>)>,
-    /// A count that should be exact is in doubt until this time.
-    pub inexact_until: Time,
+    /// The broker does not allow the exact count that the consumer asks for.
+    pub is_inexact: bool,
+    /// Messages that may have been counted twice are a problem until this time.
+    pub doubted_until: Time,
     /// The latest loss counts as a problem until this time.
     pub loss_shown_until: Time,
     /// A test has shown that the broker keeps no messages while the consumer is disconnected.

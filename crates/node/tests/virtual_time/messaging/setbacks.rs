@@ -20,6 +20,7 @@ use crate::common::consumers::{
     count, has_warned, health_when, next_text, observe, send, until_subscribed, until_total,
 };
 use crate::common::{SOON, within};
+use crate::setup::follower;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -320,4 +321,61 @@ async fn crashes_count_as_attempts_beside_and_among_retained_messages() {
         topics.insert(letter["topic"].as_str().unwrap().to_owned());
     }
     assert_eq!(Vec::from_iter(topics), ["in/2", "in/4", "in/5"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_has_reconnected_checks_its_other_connections() {
+    let (cluster, node) = lone().await;
+    let mut batches = start(&node, ConsumeOptions::default(), |_, _| async { Ok(()) }).await;
+    let (client, _) = observe(cluster.url()).await;
+    let mut subscription = node.messaging().subscribe("in").await.unwrap();
+    cluster.link("a").go_silent();
+    send(&client, 0..1).await;
+    within(15 * SECOND, batches.recv()).await.unwrap();
+    sleep(SECOND).await;
+    send(&client, 1..2).await;
+    assert_eq!(within(SECOND, next_text(&mut subscription)).await, "1");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_leader_calls_the_handler_within_six_round_trips() {
+    let cluster = cluster(&["a", "b"], Version::V5).await;
+    let (client, _) = observe(cluster.url()).await;
+    let retain = PublishOptions::default().retain(true);
+    client.publish_with("in", "state", retain).await.unwrap();
+    let (first, second) = (cluster.leader().await, follower(&cluster).await);
+    let options = ConsumeOptions::default().exactly_once(true).retained(true);
+    let options = options.dead_letter("dead", 3).availability("online");
+    let mut batches = [&first, &second].map(|it| count(it.clone(), options.clone()).1);
+    until_total(&first, "1").await;
+    until_subscribed(&first, &["in"]).await;
+    for name in ["a", "b"] {
+        cluster.link(name).set_round_trip(SECOND / 5);
+    }
+    let (transferred, ()) = tokio::join!(first.transfer(Some(second.name())), async {
+        drop(within(SOON, second.leadership()).await);
+        within(6 * SECOND / 5, batches[1].recv()).await.unwrap();
+    });
+    transferred.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_count_that_may_have_copies_is_not_ok() {
+    let (_cluster, node) = lone().await;
+    let (consumer, options) = (node.clone(), ConsumeOptions::default().exactly_once(true));
+    tokio::spawn(async move {
+        let handler = async |_, _| Result::<()>::Ok(());
+        consumer
+            .consume_with("test", ["+/heat", "hall/#"], options, handler)
+            .await
+    });
+    until_subscribed(&node, &["+/heat", "hall/#"]).await;
+    for _ in 0..2 {
+        node.messaging().publish("hall/heat", "1").await.unwrap();
+    }
+    let health = health_when(&node, |it| !it.is_ok()).await;
+    health
+        .verdict
+        .to_string()
+        .assert_contains("counted messages twice");
 }

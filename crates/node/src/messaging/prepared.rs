@@ -1,0 +1,48 @@
+//! What a new connection needs for the consumer's options. It is fetched while that connects, to shorten a failover.
+
+use replica::consumer::Receipt;
+
+use super::consumer::Consumer;
+use super::exact::Exact;
+use super::retained::SideConnection;
+use super::stored_attempts::StoredAttempts;
+use crate::error::Result;
+use crate::state::kv::Kv;
+
+pub(super) struct Prepared {
+    /// The last receipt, and a connection for reading the stamp.
+    pub(super) exact: Option<(Receipt, Option<SideConnection>)>,
+    pub(super) attempts: Option<StoredAttempts>,
+    pub(super) retained_attempts: Option<StoredAttempts>,
+    pub(super) retained_connection: Option<SideConnection>,
+}
+
+impl Prepared {
+    pub(super) async fn fetch(consumer: &Consumer, kv: &Kv) -> Result<Prepared> {
+        let options = &consumer.options;
+        let counts = options.dead_letter.is_some();
+        let (receipt, stamp_connection, attempts, retained_attempts, retained_connection) = tokio::join!(
+            when(options.is_exact, Exact::load(consumer, kv)),
+            when(options.is_exact, consumer.side_connection(None)),
+            when(counts, StoredAttempts::load(consumer, kv)),
+            when(
+                counts && options.retained,
+                StoredAttempts::load_pass(consumer, kv)
+            ),
+            when(options.retained, consumer.side_connection(None)),
+        );
+        Ok(Prepared {
+            exact: receipt.transpose()?.zip(stamp_connection),
+            attempts: attempts.transpose()?,
+            retained_attempts: retained_attempts.transpose()?,
+            retained_connection: retained_connection.flatten(),
+        })
+    }
+}
+
+async fn when<T>(is_needed: bool, future: impl Future<Output = T>) -> Option<T> {
+    match is_needed {
+        true => Some(future.await),
+        false => None,
+    }
+}
