@@ -3,7 +3,8 @@
 //! The rule has four parts:
 //!
 //! 1. **Work that nothing has hit goes on.** A standby's fate and a reset connection require no downtime, because the
-//!    leader still holds its lease.
+//!    leader still holds its lease. But a consumer with keys commits each call, for which the leader of two nodes needs
+//!    its standby. It cannot tell a silent one from a slow one, and may wait for it as long as for a silent leader.
 //! 2. **A successor waits for the lease.** It cannot tell a dead leader from one that is cut off and still working. The
 //!    wait ends sooner if the leader returns with its disk, because it knows that its earlier process has ended.
 //! 3. **Nodes that know nothing of the past wait for the longest lease,** since any node may hold one. This applies to
@@ -71,7 +72,13 @@ pub(crate) fn floor(plan: &Plan, event: Event, lease: u64) -> Option<u64> {
         };
         return Some(away.saturating_sub(bridged) + if knows_past { 0 } else { longest } + keys);
     }
+    let is_silent = matches!(
+        event,
+        Event::PowerCut { .. } | Event::Silence { .. } | Event::Stall { .. }
+    );
+    let blocks_commits = is_silent && nodes == 2 && plan.has_keys() && plan.consumer().is_some();
     Some(match (hits_leader, remembers) {
+        (false, _) if blocks_commits => lease.min(away),
         (false, _) => 0,
         (true, true) => lease.min(away),
         (true, false) => lease,

@@ -281,3 +281,28 @@ fn the_floor_is_what_safety_requires() {
         assert_eq!(floor(&plan, event, 1_000), Some(expected), "{event:?}");
     }
 }
+
+#[test]
+fn only_the_silent_standby_of_a_pair_may_hold_up_a_consumer_with_keys() {
+    let (target, down) = (Target::Standby, 20_000);
+    let (silence, crash) = (Event::Silence { target }, Event::Crash { target, down });
+    for (count, nodes, event, expected) in [
+        (Some(Count::Total), 2, silence, 5_000),
+        (
+            Some(Count::Total),
+            2,
+            Event::Stall { target, time: 500 },
+            500,
+        ),
+        (Some(Count::Total), 2, crash, 0),
+        (Some(Count::Total), 3, silence, 0),
+        (None, 2, silence, 0),
+    ] {
+        let mut plan = plan(Work::Consume(Consumer {
+            count,
+            ..Consumer::default()
+        }));
+        plan.round_trips = vec![80; nodes];
+        assert_eq!(floor(&plan, event, 5_000), Some(expected), "{event:?}");
+    }
+}
