@@ -47,6 +47,8 @@ pub(super) struct Window {
     waits: u32,
     /// When the first attempt at the oldest message began, and whether the node has backed off since.
     first_attempt: Option<(Time, bool)>,
+    /// How many messages the first call has had, and the largest.
+    first_call: Option<usize>,
     largest_call: usize,
     /// The size of a dead letter that the broker has not accepted yet.
     letter_bytes: Option<usize>,
@@ -82,6 +84,7 @@ impl Window {
             given_up: 0,
             waits: 0,
             first_attempt: None,
+            first_call: None,
             largest_call: 0,
             letter_bytes: None,
         }
@@ -173,11 +176,20 @@ impl Window {
 
     /// The broker has not taken a publish, perhaps for its size. Returns whether the next connection will try a smaller one.
     pub(super) fn shrink(&self, consumer: &Consumer) -> bool {
+        // Calls run ahead of the broker's answers, so a later one can be larger than the one that was refused.
+        let refused_call = match self.out.publisher().sent_acks() {
+            0 => self.first_call.unwrap_or(0),
+            _ => self.largest_call,
+        };
         match self.letter_bytes {
             Some(bytes) if bytes > SMALL_LETTER => consumer.limits().letter = Some(bytes / 2),
-            None if self.largest_call > 1 => consumer.limits().batch.halve(self.largest_call),
+            None if refused_call > 1 => consumer.limits().batch.halve(refused_call),
             _ => return false,
         }
+        consumer.info_rarely("shrink", || {
+            "the broker has not taken a publish, so it tries a smaller batch or dead letter"
+                .to_owned()
+        });
         true
     }
 
@@ -229,6 +241,7 @@ impl Window {
             is_careful,
             stamp: None,
         };
+        self.first_call.get_or_insert(count);
         self.largest_call = self.largest_call.max(count);
         if let Some(exact) = &self.exact {
             call.stamp = Box::pin(exact.stamp(consumer, &self.out)).await?;

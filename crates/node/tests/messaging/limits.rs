@@ -70,6 +70,31 @@ async fn a_batch_is_split_until_the_broker_takes_its_output() {
 }
 
 #[tokio::test]
+async fn one_message_whose_output_is_too_large_still_fails() {
+    require_mosquitto!();
+    let (broker, dir) = (
+        Broker::builder().line(LIMITS[0].0).start(),
+        testkit::temp_dir(),
+    );
+    let node = lone_node(mqtt(&broker.url()), &dir).await;
+    let consumer = forward(node.clone(), &["in"]);
+    until_subscribed(&node, &["in"]).await;
+    stop(consumer).await;
+    send(&node.messaging(), 0..200).await;
+    let options = ConsumeOptions::default().batch(8);
+    let consuming = node.consume_batches("test", ["in"], options, async |batch, out| {
+        match batch.iter().any(|it| it.payload == "3") {
+            true => out.publish("out", vec![0; 300_000]).await,
+            false => Ok(()),
+        }
+    });
+    let error = within(SOON, consuming).await.unwrap_err();
+    error
+        .to_string()
+        .assert_contains("the broker refused \"out\"");
+}
+
+#[tokio::test]
 async fn an_uncollected_letter_and_a_count_without_a_stamp_are_reported() {
     require_mosquitto!();
     let acl = "topic deny raft/default/consumers/#\ntopic readwrite #\n";
