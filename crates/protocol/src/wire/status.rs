@@ -143,10 +143,10 @@ pub struct ConsumerStatus {
     #[n(6)]
     pub problem: Option<Problem>,
     /// How many messages have become dead letters, under all leaders.
-    #[cbor(n(7), default)]
+    #[cbor(n(7), with = "raft::codec::unless_default", has_nil)]
     pub dead_letters: u64,
     /// How many messages were skipped because they had expired in the consumer, under all leaders.
-    #[cbor(n(8), default)]
+    #[cbor(n(8), with = "raft::codec::unless_default", has_nil)]
     pub expired: u64,
     /// In the state `waiting`, the milliseconds for which the handler has been answering "not now".
     #[n(9)]
