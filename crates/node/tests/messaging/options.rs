@@ -13,7 +13,7 @@ use super::consumer::lone_node;
 use crate::common::consumers::{
     count, has_warned, next_text, observe, stop, until_subscribed, until_total,
 };
-use crate::common::{SOON, mqtt, within};
+use crate::common::{SOON, mqtt, until, within};
 
 #[tokio::test]
 async fn a_committed_message_is_skipped_unless_the_broker_has_gone_back() {
@@ -43,8 +43,10 @@ async fn a_committed_message_is_skipped_unless_the_broker_has_gone_back() {
     for _ in 0..100 {
         client.publish("in", "1").await.unwrap();
     }
-    until_total(&node, "100").await;
-    assert_eq!(path.hang_ups(), 1);
+    // The total can be complete before any message is acknowledged. One more follows those that come again.
+    until(SOON, "no acknowledgement is lost", || path.hang_ups() == 1).await;
+    client.publish("in", "1").await.unwrap();
+    until_total(&node, "101").await;
 
     // The broker saves one message, and returns to that file after it has been counted.
     stop(consumer).await;
@@ -52,7 +54,7 @@ async fn a_committed_message_is_skipped_unless_the_broker_has_gone_back() {
     broker.terminate();
     broker.restart();
     let (mut consumer, _) = count(node.clone(), exact.clone());
-    until_total(&node, "101").await;
+    until_total(&node, "102").await;
     // A connection that finds no message waiting must still notice the older file later.
     let mut rounds = 0..10;
     let mut batches = loop {
