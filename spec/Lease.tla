@@ -6,15 +6,16 @@
 (* A leader is *exclusive* while a quorum has echoed a round that it sent  *)
 (* no longer ago than the lease, on its own clock.  A new leader is not    *)
 (* exclusive before it has waited so long that every older lease is over   *)
-(* on the slowest clock while its own was the fastest.  It need not wait   *)
-(* if the one before it gave its *lease epoch* up for good (released it)   *)
-(* and no newer epoch was opened since.                                    *)
+(* on the slowest clock while its own was the fastest.  That wait counts   *)
+(* from when any of its voters last heard a leader.  It ends as soon as    *)
+(* the leader before it gives its *lease epoch* up for good (releases it), *)
+(* if no newer epoch was opened since.                                     *)
 (*                                                                         *)
 (* Time passes in ticks of real time, and each tick moves the clock of     *)
 (* each node by anything that the drift allows, anew every time.  No clock *)
-(* reading is kept: a leader has the time since it won, and the age of     *)
-(* what each follower echoed, both on its own clock.  Both stop where more *)
-(* of it changes nothing, so time has no bound.                            *)
+(* reading is kept: a node has the time that it has waited, and a leader   *)
+(* the age of what each follower echoed, both on its own clock.  Both stop *)
+(* where more of it changes nothing, so time has no bound.                 *)
 (*                                                                         *)
 (* What is known from RaftOverMqtt is taken for granted: a follower takes  *)
 (* over its leader's log in one step, and what a node says is on its disk. *)
@@ -41,11 +42,11 @@ VARIABLES
     log,       \* [Node -> its entries]
     commit,    \* [Node -> how far it knows its log to be committed]
     granted,   \* [Node -> who has voted for it, while it is a candidate]
-    since,     \* [Node -> the time since it won, while it leads]
+    since,     \* [Node -> the time since it, or a voter that elected it, last heard another leader or was one]
     age,       \* [Node -> [Node -> the age of the newest round that this one echoed to that leader]]
     match,     \* [Node -> [Node -> up to where this one has acknowledged that leader's log]]
     released,  \* [Node -> whether it has released its newest epoch]
-    releases,  \* All releases ever sent. TimeoutNow carries them, late, doubled, or never.
+    releases,  \* All releases ever sent. TimeoutNow or an acknowledgement carries them, late, doubled, or never.
     top,       \* The highest token that was ever claimed
     applied    \* The terms of all entries ever committed
 vars == <<term, vote, role, log, commit, granted, since, age, match, released, releases, top, applied>>
@@ -54,6 +55,9 @@ Holds(guard) == guard \notin Without
 Guards == {
     "a new leader waits",
     "the wait allows for the drift",
+    "the most recent heartbeat of any voter counts",
+    "a restarted voter counts from its start",
+    "a late release counts for the previous epoch alone",
     "time is measured on a clock that is not slewed",
     "a lease runs from the sending of a round",
     "an epoch is claimed once its entry is committed",
@@ -157,9 +161,10 @@ Become(n, t, v, r) ==
     /\ vote' = [vote EXCEPT ![n] = v]
     /\ role' = [role EXCEPT ![n] = r]
 
-Forget(n) ==
-    /\ since' = [since EXCEPT ![n] = 0]
-    /\ released' = [released EXCEPT ![n] = FALSE]
+Forget(n) == released' = [released EXCEPT ![n] = FALSE]
+
+\* What n says in a vote.
+Idle(n) == IF role[n] = "Leader" THEN 0 ELSE since[n]
 
 Nothing(of) == [f \in Node |-> of]
 
@@ -170,6 +175,7 @@ Nothing(of) == [f \in Node |-> of]
 Campaign(n) ==
     /\ term[n] < Len(Candidates) /\ n \in Candidates[term[n] + 1]
     /\ Become(n, term[n] + 1, n, "Candidate") /\ Forget(n)
+    /\ since' = [since EXCEPT ![n] = Idle(n)]
     /\ granted' = [granted EXCEPT ![n] = {n}]
     /\ age' = [age EXCEPT ![n] = Nothing(Ended)] /\ match' = [match EXCEPT ![n] = Nothing(0)]
     /\ UNCHANGED <<log, commit, releases, applied>>
@@ -179,6 +185,8 @@ Campaign(n) ==
 Vote(n, c) ==
     /\ role[c] = "Candidate" /\ term[n] < term[c] /\ IsUpToDate(log[c], log[n])
     /\ Become(n, term[c], c, "Follower") /\ Forget(n)
+    /\ since' = [since EXCEPT ![n] = Idle(n),
+                    ![c] = IF Holds("the most recent heartbeat of any voter counts") THEN Min(@, Idle(n)) ELSE @]
     /\ granted' = [granted EXCEPT ![n] = {}, ![c] = @ \cup {n}]
     /\ age' = [age EXCEPT ![n] = Nothing(Ended)] /\ match' = [match EXCEPT ![n] = Nothing(0)]
     /\ UNCHANGED <<log, commit, releases, applied>>
@@ -193,9 +201,25 @@ Win(n) ==
     /\ role[n] = "Candidate" /\ IsQuorum(granted[n])
     /\ Become(n, term[n], n, "Leader")
     /\ log' = [log EXCEPT ![n] = Append(@, Opening(term[n], 0))]
-    /\ since' = [since EXCEPT ![n] = IF IsReleased(n) THEN Waited ELSE 0]
+    /\ since' = [since EXCEPT ![n] = IF IsReleased(n) THEN Waited ELSE @]
     /\ granted' = [granted EXCEPT ![n] = {}]
     /\ UNCHANGED <<commit, age, match, released, releases, applied>>
+
+\* The newest epoch in the log with which n has won.
+Previous(n) == LET l == SelectSeq(log[n], LAMBDA entry : entry.term < term[n]) IN TokenOf(l[EpochAt(l)])
+
+\* A release reaches a leader that is still waiting.
+HearRelease(n) ==
+    /\ role[n] = "Leader" /\ since[n] < Waited
+    /\ IF Holds("a late release counts for the previous epoch alone") THEN Previous(n) \in releases ELSE releases /= {}
+    /\ since' = [since EXCEPT ![n] = Waited]
+    /\ UNCHANGED <<term, vote, role, log, commit, granted, age, match, released, releases, applied>>
+
+\* A new process has forgotten when it last heard a leader.  Counting from its start only makes it wait longer.
+Restart(n) ==
+    /\ ~Holds("a restarted voter counts from its start") /\ role[n] = "Follower"
+    /\ since' = [since EXCEPT ![n] = Waited]
+    /\ UNCHANGED <<term, vote, role, log, commit, granted, age, match, released, releases, applied>>
 
 -----------------------------------------------------------------------------
 (* Leading. *)
@@ -208,6 +232,7 @@ Hear(f, l, k) ==
     /\ \/ term[f] < term[l]
        \/ term[f] = term[l] /\ role[f] /= "Leader"
     /\ Become(f, term[l], IF term[f] = term[l] THEN vote[f] ELSE None, "Follower") /\ Forget(f)
+    /\ since' = [since EXCEPT ![f] = 0]
     /\ log' = [log EXCEPT ![f] = IF IsPrefix(Prefix(log[l], k), @) THEN @ ELSE Prefix(log[l], k)]
     /\ commit' = [commit EXCEPT ![f] = Max(@, Min(k, commit[l]))]
     /\ granted' = [granted EXCEPT ![f] = {}]
@@ -243,10 +268,10 @@ ChangeSettings(n, s) ==
     /\ since' = [since EXCEPT ![n] = IF HasWaited(n) THEN Waited ELSE @]
     /\ UNCHANGED <<term, vote, role, commit, granted, age, match, released, releases, applied>>
 
-\* The leader gives its epoch up for good, and then says so in TimeoutNow.
+\* The leader gives its epoch up for good: for a transfer, as it is deposed, or as its process ends.
 Release(n) ==
     /\ role[n] = "Leader" /\ ~released[n]
-    /\ IsExclusive(n) \/ ~Holds("only an exclusive leader releases")
+    /\ HasWaited(n) \/ ~Holds("only an exclusive leader releases")
     /\ released' = [released EXCEPT ![n] = TRUE]
     /\ releases' = releases \cup {Token(n)}
     /\ UNCHANGED <<term, vote, role, log, commit, granted, since, age, match, applied>>
@@ -262,7 +287,7 @@ Resume(n) ==
     /\ UNCHANGED <<term, vote, role, commit, granted, since, age, match, releases, applied>>
 
 -----------------------------------------------------------------------------
-(* Time.  Only leaders measure any. *)
+(* Time.  A node that does not lead only waits, for which the fastest clock is the worst. *)
 
 \* NTP corrects the system's clock by making it run faster or slower, far beyond any drift.
 Rates == IF Holds("time is measured on a clock that is not slewed")
@@ -271,7 +296,7 @@ Rates == IF Holds("time is measured on a clock that is not slewed")
 Tick ==
     LET leaders == {n \in Node : role[n] = "Leader"} IN
     /\ \E rate \in [leaders -> Rates] :
-         /\ since' = [n \in Node |-> IF n \in leaders THEN Min(Waited, since[n] + rate[n]) ELSE 0]
+         /\ since' = [n \in Node |-> Min(Waited, since[n] + IF n \in leaders THEN rate[n] ELSE Greatest(Rates))]
          /\ age' = [n \in Node |-> [f \in Node |->
                      IF n \in leaders THEN Min(Ended, age[n][f] + rate[n]) ELSE Ended]]
     /\ UNCHANGED <<term, vote, role, log, commit, granted, match, released, releases, applied>>
@@ -297,7 +322,7 @@ Init ==
 Next ==
     /\ \/ Tick
        \/ \E n \in Node :
-            \/ Campaign(n) \/ Win(n) \/ Release(n) \/ Resume(n)
+            \/ Campaign(n) \/ Win(n) \/ Release(n) \/ HearRelease(n) \/ Resume(n) \/ Restart(n)
             \/ \E m \in Node : Vote(n, m) \/ HearAgain(n, m)
             \/ \E m \in Node : \E k \in match[m][n]..Min(match[m][n] + 1, Len(log[m])) : Hear(n, m, k)
             \/ \E i \in 1..Len(log[n]) : Commit(n, i)

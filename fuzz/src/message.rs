@@ -34,15 +34,14 @@ pub fn message(reader: &mut Reader<'_>, term: Term) -> Message {
             last: position(reader),
             transfer: false,
         }),
-        3 => Body::Vote(Vote {
-            granted: reader.below(4) > 0,
-        }),
+        3 => Body::Vote(Vote::new(reader.below(4) > 0)),
         4 => Body::Append(append(reader)),
         5 => Body::Acknowledge(Acknowledge {
             round: Round(reader.number()),
             stream: StreamId(reader.number()),
             match_index: Index(reader.number()),
             clock: raft::Time(0),
+released: None,
         }),
         6 => Body::Reject(Reject {
             round: Round(reader.number()),
@@ -66,7 +65,7 @@ pub fn answer(message: &Message) -> Option<Message> {
             proposed_term: message.term.next(),
             granted: true,
         }),
-        Body::RequestVote(_) => Body::Vote(Vote { granted: true }),
+        Body::RequestVote(_) => Body::Vote(Vote::new(true)),
         Body::Append(append) => Body::Acknowledge(Acknowledge {
             round: append.round,
             stream: append.stream,
@@ -75,6 +74,7 @@ pub fn answer(message: &Message) -> Option<Message> {
                 .last()
                 .map_or(append.prev.index, |entry| entry.index),
             clock: raft::Time(0),
+released: None,
         }),
         Body::SnapshotChunk(chunk) => Body::SnapshotProgress(SnapshotProgress {
             round: chunk.round,

@@ -4,6 +4,7 @@
 //! does not do the same, which consensus cannot tell: the caller answers for it.
 
 use crate::configuration::Configuration;
+use crate::earlier_leases::EarlierLeases;
 use crate::effect::{ChangeRefusal, Effect};
 use crate::entry::{Entry, Payload};
 use crate::id::{Index, NodeKey, Term, Time};
@@ -43,7 +44,7 @@ impl Raft {
                 }
                 self.append_as_leader(vec![self.sole_voter(self.configuration().clone())]);
             }
-            _ => self.stand_alone(self.term()),
+            _ => self.stand_alone(self.configuration().clone(), self.term()),
         }
     }
 
@@ -80,7 +81,7 @@ impl Raft {
     /// The other voters may have led without this node, in terms up to `floor`.
     pub(crate) fn on_take_over(&mut self, floor: Term) {
         if self.configuration().is_member(self.me) && !self.is_witness() {
-            self.stand_alone(floor.max(self.term()));
+            self.stand_above(self.configuration().clone(), floor);
         }
     }
 
@@ -90,15 +91,16 @@ impl Raft {
         }
         let mut members = self.configuration().clone();
         members.learners.insert(self.me, name);
-        self.stand_alone_among(members, floor.max(self.term()));
+        self.stand_above(members, floor);
     }
 
-    fn stand_alone(&mut self, after: Term) {
-        self.stand_alone_among(self.configuration().clone(), after);
+    fn stand_above(&mut self, members: Configuration, floor: Term) {
+        self.stand_alone(members, floor.max(self.term()));
+        self.earlier_leases = EarlierLeases::at_take_over(self.now);
     }
 
     /// The vote and the configuration go to the disk together, and then the vote is a majority.
-    fn stand_alone_among(&mut self, members: Configuration, after: Term) {
+    fn stand_alone(&mut self, members: Configuration, after: Term) {
         self.become_follower_in(after);
         self.campaign(false, None);
         let index = self.log.last().index + 1;

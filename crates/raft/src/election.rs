@@ -45,6 +45,8 @@ pub(crate) struct Election {
     pub(crate) campaign_at: Time,
     /// When the node started, as long as nothing has happened since.
     started_at: Option<Time>,
+    /// This node's previous process was the last leader in its log.
+    was_last_leader: bool,
     /// The leader's own will was seen: no pre-vote is needed.
     without_pre_vote: bool,
     /// The sessions whose end was last believed. If their leader lives after all, a repeated will is
@@ -95,7 +97,15 @@ impl Raft {
         };
         // Not all start at the same moment, so ranks are further apart than after a will.
         let ranked = FIRST_ELECTION_SPREAD * self.ranked_delay();
-        self.election.campaign_at = started_at + wait + ranked;
+        self.election.campaign_at = match self.election.was_last_leader {
+            true => started_at + self.options.rank_delay,
+            false => started_at + wait + ranked,
+        };
+    }
+
+    pub(crate) fn skip_first_wait(&mut self) {
+        self.election.was_last_leader = true;
+        self.schedule_first_election();
     }
 
     pub(crate) fn on_rank(&mut self, rank: u32) {
@@ -343,16 +353,11 @@ impl Raft {
 
     /// A leader stands again, in a term above `floor`. Voters grant that as they do a transfer.
     pub(crate) fn on_skip_terms(&mut self, floor: Term) {
-        let State::Leader(leadership) = &self.state else {
-            return;
-        };
-        if floor < self.term() {
+        if !self.leads() || floor < self.term() {
             return;
         }
-        // Once all older leases have ended, only its own would be left to wait for.
-        let released = (self.now >= leadership.exclusive_from).then_some(leadership.epoch);
         self.become_follower_in(floor.next());
-        self.campaign(true, released);
+        self.campaign(true, None);
     }
 
     pub(crate) fn campaign(&mut self, transfer: bool, released: Option<LeaseEpoch>) {
@@ -451,6 +456,7 @@ impl Raft {
         // A peer may be a voter by its own log and no longer by ours.
         if counts && vote.granted && !candidacy.pre_vote && candidacy.asked > 0 {
             candidacy.granted.insert(from);
+            self.on_voter_renewal(vote.idle_micros);
             self.count_votes();
         }
     }
@@ -553,13 +559,17 @@ impl Raft {
         self.schedule_election();
         // The candidate hears of the vote only once the disk has it.
         self.election.campaign_at = self.election.campaign_at + self.slow_commit_time();
+        let vote = Vote {
+            granted: true,
+            idle_micros: self.time_since_renewal().as_micros() as u64,
+        };
         // A vote must reach the disk before the network: forgetting it could elect two leaders
         // in one term (Raft §5.2).
-        self.send_when_durable(to, Body::Vote(Vote { granted: true }));
+        self.send_when_durable(to, Body::Vote(vote));
     }
 
     pub(crate) fn refuse_vote(&mut self, to: NodeKey) {
-        self.send_when_durable(to, Body::Vote(Vote { granted: false }));
+        self.send_when_durable(to, Body::Vote(Vote::new(false)));
     }
 
     pub(crate) fn hold_vote_request(&mut self, from: NodeKey, term: Term, request: VoteRequest) {
@@ -985,7 +995,7 @@ mod tests {
     #[test]
     fn a_vote_that_was_not_asked_for_is_not_counted() {
         let granted = true;
-        let vote = || Body::Vote(Vote { granted });
+        let vote = || Body::Vote(Vote::new(granted));
         let mut raft = pre_candidate();
         for key in 2..=5 {
             hear(&mut raft, NodeKey(key), 1, vote());
@@ -999,7 +1009,7 @@ mod tests {
         assert_eq!(raft.role(), Role::Candidate);
         persist(&mut raft, 1);
         assert_eq!(raft.role(), Role::Candidate, "the votes were not its");
-        let refused = Body::Vote(Vote { granted: false });
+        let refused = Body::Vote(Vote::new(false));
         hear(&mut raft, NodeKey(2), 2, vote());
         hear(&mut raft, NodeKey(2), 2, vote());
         hear(&mut raft, NodeKey(3), 2, refused);

@@ -283,6 +283,14 @@ impl Raft {
         self.acknowledge(leader);
     }
 
+    /// Repeats the last acknowledgement, if the leader has had one.
+    pub(crate) fn acknowledge_again(&mut self) {
+        if self.following.told.is_some() {
+            self.following.acknowledgement_due = true;
+            self.acknowledge_persisted();
+        }
+    }
+
     fn acknowledge(&mut self, leader: NodeKey) {
         self.acknowledge_on(self.following.stream, leader);
     }
@@ -293,6 +301,7 @@ impl Raft {
         } = self.following;
         let match_index = verified.min(self.log.persisted());
         self.following.told = Some(match_index);
+        let released = self.release_to_report();
         self.send(
             leader,
             Body::Acknowledge(Acknowledge {
@@ -300,6 +309,7 @@ impl Raft {
                 stream,
                 match_index,
                 clock: self.now,
+                released,
             }),
         );
     }

@@ -51,6 +51,8 @@ pub(crate) struct Leadership {
     /// The newest lease epoch of this leadership, and the entry that opened it.
     pub(crate) epoch: LeaseEpoch,
     pub(crate) epoch_opened: Index,
+    /// The newest epoch in the log when this node won.
+    pub(crate) previous_epoch: LeaseEpoch,
     /// Every older leader's lease has ended by then.
     pub(crate) exclusive_from: Time,
     /// This leader hands leadership over, and claims no more to be the only leader.
@@ -116,11 +118,6 @@ impl Raft {
     pub(crate) fn become_leader(&mut self, released: Option<LeaseEpoch>) {
         self.following.heard_at = None;
         let last = self.log.last().index;
-        // A release speaks of one epoch. If another was opened since, its leader may be exclusive.
-        let wait = match released {
-            Some(epoch) if epoch == self.log.epoch() => Duration::ZERO,
-            _ => self.lease_wait(),
-        };
         let (term, number) = (self.term(), 0);
         let inherited = self.log.range(self.commit_index + 1, last);
         let leadership = Leadership {
@@ -128,7 +125,8 @@ impl Raft {
             opened: last + 1,
             epoch: LeaseEpoch { term, number },
             epoch_opened: last + 1,
-            exclusive_from: self.now + wait,
+            previous_epoch: self.log.epoch(),
+            exclusive_from: self.earlier_leases_end(released).max(self.now),
             withdrawn: false,
             cut_off_at: None,
             transfer: None,
@@ -166,6 +164,7 @@ impl Raft {
         };
         let reads = std::mem::take(&mut leadership.reads);
         let change = leadership.change.take();
+        self.end_own_lease();
         self.state = State::Follower;
         if let Some(id) = change {
             let refusal = ChangeRefusal::Deposed;
@@ -507,6 +506,9 @@ impl Raft {
         if acknowledge.match_index > leadership.sent {
             let match_index = acknowledge.match_index;
             return self.reject_peer(from, Rejection::AcknowledgedTooMuch { match_index });
+        }
+        if let Some(epoch) = acknowledge.released {
+            self.on_released(epoch);
         }
         if self.configuration().is_member(from) {
             self.confirm_round(from, acknowledge.round);
@@ -869,7 +871,7 @@ mod tests {
         };
         hear(&mut raft, Term(1), Body::PreVote(pre_vote));
         persist(&mut raft);
-        hear(&mut raft, Term(2), Body::Vote(Vote { granted }));
+        hear(&mut raft, Term(2), Body::Vote(Vote::new(granted)));
         assert_eq!(raft.role(), Role::Leader);
         persist(&mut raft);
         raft
@@ -898,6 +900,7 @@ mod tests {
             stream: StreamId(0),
             match_index: Index(match_index),
             clock: Time(0),
+            released: None,
         };
         hear(raft, Term(2), Body::Acknowledge(acknowledge));
     }
@@ -994,6 +997,7 @@ mod tests {
                             stream: StreamId(0),
                             match_index,
                             clock: now,
+                            released: None,
                         });
                         let message = Message { term, body };
                         raft.step(Input::Message { from, message }, now);
@@ -1077,6 +1081,7 @@ mod tests {
                 stream: StreamId(0),
                 match_index: Index(2),
                 clock: Time(clock),
+                released: None,
             };
             hear(raft, Term(2), Body::Acknowledge(acknowledge));
             leadership(raft).clock(PEER)

@@ -52,10 +52,8 @@ impl Raft {
     /// while it does not lead, hands the lead over, has not committed the entry that opened its
     /// lease epoch, reaches no broker, is a witness, or is about to lose its vote.
     ///
-    /// The claim holds at any reading of the clock in `from..until`. Why two leaders' claims
-    /// never overlap: a quorum heard the old leader's round no earlier than it was sent, and a
-    /// member of it voted for the new leader after that, so the new leader won after the old
-    /// one's lease began; waiting out the lease at the worst clock rates covers the rest.
+    /// The claim holds at any reading of the clock in `from..until`. `earlier_leases.rs` explains
+    /// why the claims of two leaders never overlap.
     pub fn lease(&self) -> Option<Lease> {
         let State::Leader(leadership) = &self.state else {
             return None;

@@ -87,12 +87,6 @@ impl AgreedSettings {
         self.recorded_source.unwrap_or(inferred)
     }
 
-    /// Whether a leader has chosen [`Settings::LONG_LEASE`].
-    pub(crate) fn has_long_lease(self) -> bool {
-        self.lease_source() == LeaseSource::Automatic
-            && self.settings.lease() == Settings::LONG_LEASE
-    }
-
     /// Returns the longest round-trip time between voters that the lease was extended for, or zero if
     /// it was not extended.
     pub fn round_trip(self) -> Duration {
@@ -109,6 +103,13 @@ impl AgreedSettings {
 impl Settings {
     /// The automatic lease that outlasts a stall of the link or a restart of the broker.
     pub const LONG_LEASE: Duration = Duration::from_millis(5 * FITTED_STEP_MS as u64);
+
+    /// The shortest automatic lease of at least this length, from 2.048 s to [`Settings::LONG_LEASE`].
+    pub fn long_lease_step(least: Duration) -> Duration {
+        let millis = least.min(Settings::LONG_LEASE).as_millis() as u32;
+        let millis = millis.next_multiple_of(FITTED_STEP_MS);
+        Duration::from_millis(millis.max(*FITTED_LEASES_MS.start()).into())
+    }
 
     /// The longest lease up to `most` that older nodes recognise as following from a failover time.
     pub fn failover_lease(most: Duration) -> Duration {

@@ -35,6 +35,7 @@ mod catch_up;
 mod checksum;
 pub mod codec;
 mod configuration;
+mod earlier_leases;
 mod effect;
 mod election;
 mod entry;

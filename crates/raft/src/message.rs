@@ -109,6 +109,19 @@ pub struct Vote {
     /// Whether the vote is the candidate's.
     #[n(0)]
     pub granted: bool,
+    /// How many microseconds ago the voter last heard a leader, or was one. Older releases send none, which reads as zero.
+    #[cbor(n(1), with = "crate::codec::unless_default", has_nil)]
+    pub idle_micros: u64,
+}
+
+impl Vote {
+    /// A vote that says nothing about earlier leaders.
+    pub fn new(granted: bool) -> Vote {
+        Vote {
+            granted,
+            idle_micros: 0,
+        }
+    }
 }
 
 /// Entries to append after `prev`.
@@ -149,6 +162,9 @@ pub struct Acknowledge {
     /// The sender's clock, for [`TimeoutNow`] to bring back.
     #[cbor(n(3), with = "crate::codec::unless_default", has_nil)]
     pub clock: Time,
+    /// An epoch in which the sender was the exclusive leader, and whose work has stopped.
+    #[n(4)]
+    pub released: Option<LeaseEpoch>,
 }
 
 /// Reports a gap or a conflict, with a hint where the logs may still agree.

@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use crate::configuration::Settings;
+use crate::lease_source::LeaseSource;
 use crate::raft::{Raft, State};
 
 /// The heartbeat interval of a leader that is back from an outage. Its followers reconnect one by one.
@@ -13,7 +14,17 @@ const RECOVERY_HEARTBEAT: Duration = Duration::from_millis(200);
 
 impl Raft {
     pub(crate) fn rides_out_outages(&self) -> bool {
-        self.options.rides_out_outages || self.settings().has_long_lease()
+        self.options.rides_out_outages || self.has_long_lease()
+    }
+
+    /// Whether a leader has lengthened the lease for stalls, and not for a slow link. With `covers_lease` it does so in
+    /// steps, up to [`Settings::LONG_LEASE`].
+    pub fn has_long_lease(&self) -> bool {
+        let agreed = self.settings();
+        let lease = agreed.settings.lease();
+        let is_step = Settings::default().lease() < lease && lease < Settings::LONG_LEASE;
+        agreed.lease_source() == LeaseSource::Automatic
+            && (lease == Settings::LONG_LEASE || is_step && self.options.covers_lease)
     }
 
     /// This node has lost its last session.

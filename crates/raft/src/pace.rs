@@ -103,9 +103,13 @@ impl Raft {
     /// silent voters. Its claim ends with the lease in either case.
     pub fn quorum_timeout(&self) -> Duration {
         let mut timeout = self.election_timeout().max(self.quorum_patience);
+        if self.options.covers_lease {
+            // A successor has to wait for the lease anyway.
+            timeout = timeout.max(self.lease_claim());
+        }
         if self.is_recovering() {
             // Stepping down just as the followers return would cost an election timeout and another long lease.
-            let leases = 1 + u32::from(self.settings().has_long_lease());
+            let leases = 1 + u32::from(self.has_long_lease());
             timeout = timeout.max(leases * self.lease_claim());
         }
         let longest = PROBE_TIMEOUTS * self.options.election_timeout;
@@ -197,9 +201,9 @@ impl Raft {
     /// The link time as any member knows it. A message and its answer each pass the broker, and the lease tells what
     /// a leader has measured of links that are slower than this node's.
     fn own_link_time(&self) -> Duration {
-        let agreed = match self.settings() {
-            settings if settings.has_long_lease() => Duration::ZERO,
-            settings => settings.round_trip(),
+        let agreed = match self.has_long_lease() {
+            true => Duration::ZERO,
+            false => self.settings().round_trip(),
         };
         let own = 2 * self.pace.broker.longest();
         // Ranks order the candidates only if all voters wait equally long, so jitter does not count.

@@ -7,6 +7,7 @@ use bytes::Bytes;
 
 use crate::checksum::{Checksum, DigestReader};
 use crate::configuration::Configuration;
+use crate::earlier_leases::EarlierLeases;
 use crate::effect::{Durable, Effect, Input, Persist, Refusal, Rejection, SaveSnapshot};
 use crate::election::{Candidacy, Election};
 use crate::entry::{Entry, HardState, Payload, Snapshot, SnapshotMeta};
@@ -199,6 +200,7 @@ pub struct Raft {
     /// What this node knows of its term's leader.
     pub(crate) following: Following,
     pub(crate) election: Election,
+    pub(crate) earlier_leases: EarlierLeases,
     pub(crate) fetching: Fetching,
     pub(crate) serving: Serving,
     /// This node's own connection.
@@ -297,6 +299,7 @@ impl Raft {
             state: State::Follower,
             following: Following::default(),
             election: Election::default(),
+            earlier_leases: EarlierLeases::unknown(now),
             fetching: Fetching::default(),
             serving: Serving::default(),
             sessions: Sessions::default(),
@@ -622,6 +625,9 @@ impl Raft {
     }
 
     fn on_message_of_this_term(&mut self, from: NodeKey, body: Body) {
+        if shows_a_leader(&body) {
+            self.earlier_leases.renewed_at = self.now;
+        }
         match body {
             Body::RequestVote(request) => self.on_request_vote(from, request),
             Body::Vote(vote) => self.on_vote(from, vote),

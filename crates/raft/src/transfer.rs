@@ -145,6 +145,7 @@ impl Raft {
     }
 
     pub(crate) fn on_relinquished(&mut self) {
+        self.release_ended_lease();
         if let State::Leader(leadership) = &mut self.state
             && let Some(transfer) = &mut leadership.transfer
             && let Stage::Relinquishing { until } = &mut transfer.stage

@@ -109,6 +109,8 @@ struct Twin {
     configuration: Configuration,
     options: Options,
     won_at: Time,
+    /// When a lease may last have been renewed: at the start, or just before another node voted.
+    renewed_at: Time,
     now: Time,
     connected: bool,
     /// The log from index 1, and where the disk's ends.
@@ -237,7 +239,7 @@ impl Twin {
                 term: TERM,
                 number: 0,
             },
-            from: self.won_at + settings().lease_wait(),
+            from: (self.renewed_at + settings().lease_wait()).max(self.won_at),
             until: confirmed_at + settings().lease(),
         })
     }
@@ -318,6 +320,7 @@ impl Pair {
             configuration,
             options,
             won_at: Time(0),
+            renewed_at: Time(1_000),
             now: Time(1_000),
             connected: true,
             entries: vec![formation],
@@ -363,11 +366,14 @@ impl Pair {
             self.twin.writes.last().expect("its vote").0,
         ));
         self.twin.won_at = self.twin.now;
+        if !self.twin.has_quorum(|key| key == ME) {
+            self.twin.renewed_at = self.twin.now;
+        }
         self.collect(
             Role::Candidate,
             Message {
                 term: TERM,
-                body: Body::Vote(Vote { granted }),
+                body: Body::Vote(Vote::new(granted)),
             },
             false,
         );
@@ -518,6 +524,7 @@ impl Pair {
             stream: StreamId(0),
             match_index,
             clock: Time(0),
+            released: None,
         };
         let too_much = match_index > self.twin.sent();
         if !too_much && self.twin.is_member(from) {

@@ -141,6 +141,7 @@ impl Receiver {
             stream: self.stream,
             match_index,
             clock: Time(0),
+            released: None,
         })
     }
 
@@ -324,7 +325,7 @@ impl Pair {
             granted,
         };
         self.hear(FAITHFUL, Term(7), Body::PreVote(pre_vote));
-        self.hear(FAITHFUL, Term(8), Body::Vote(Vote { granted }));
+        self.hear(FAITHFUL, Term(8), Body::Vote(Vote::new(granted)));
         assert_eq!(self.raft.role(), Role::Leader);
     }
 
@@ -369,6 +370,7 @@ impl Pair {
             stream,
             match_index,
             clock: Time(0),
+            released: None,
         });
         Input::Message {
             from: FAITHFUL,
@@ -737,6 +739,7 @@ impl Pair {
             stream: StreamId(stream),
             match_index: Index(match_index),
             clock: Time(0),
+            released: None,
         });
         self.ledger.answer(body.clone());
         self.hear(self.to, Term(8), body);
@@ -833,6 +836,7 @@ fn streams_are_bounded_and_voters_come_first() {
             stream,
             match_index: Index(match_index),
             clock: Time(0),
+            released: None,
         })
     };
     let none = StreamId(0);

@@ -148,15 +148,14 @@ fn message(dice: &mut Dice, term: Term) -> Message {
             last: position(dice),
             transfer: false,
         }),
-        3 => Body::Vote(Vote {
-            granted: dice.percent(90),
-        }),
+        3 => Body::Vote(Vote::new(dice.percent(90))),
         4..7 => Body::Append(append(dice)),
         7 => Body::Acknowledge(Acknowledge {
             round,
             stream,
             match_index: Index(number(dice)),
             clock: Time(0),
+            released: None,
         }),
         8 => Body::Reject(Reject {
             round,

@@ -320,7 +320,7 @@ fn a_message_that_nobody_said_ends_the_run() {
     let (key, from) = (NodeKey(1), NodeKey(2));
     let message = Message {
         term: Term(2),
-        body: Body::Vote(Vote { granted: true }),
+        body: Body::Vote(Vote::new(true)),
     };
     let message = &message;
     recorder.tell(key, Incident::Message { from, message }, &[]);

@@ -99,6 +99,7 @@ fn the_cluster_survives_lies() {
             stream: StreamId(stream),
             match_index: Index(match_index),
             clock: raft::Time(0),
+            released: None,
         })
     };
     for match_index in [last + 1, last + 1_000, MAX - 1, MAX] {
@@ -132,7 +133,7 @@ fn the_cluster_survives_lies() {
         Raft::SnapshotChunk(Box::new(chunk(at(MAX, 1), 4, 0))),
     );
     assert!(matches!(second, Some(Rejection::SecondLeader { .. })));
-    let vote = lie(&mut world, &leader, 0, Raft::Vote(Vote { granted: true }));
+    let vote = lie(&mut world, &leader, 0, Raft::Vote(Vote::new(true)));
     assert_eq!(vote, None, "it is counted for nothing");
     assert_eq!(
         world.leader().map(|name| name.to_string()),
@@ -142,7 +143,7 @@ fn the_cluster_survives_lies() {
     // To a follower, in terms that no node can have reached.
     for (ahead, body) in [
         (MAX, append(at(0, 0), vec![])),
-        (1 << 33, Raft::Vote(Vote { granted: false })),
+        (1 << 33, Raft::Vote(Vote::new(false))),
         (
             1 << 33,
             Raft::RequestVote(VoteRequest {
@@ -459,7 +460,7 @@ fn raft_body() -> BoxedStrategy<Raft> {
             proposed_term: Term(term),
             granted,
         })),
-        1 => any::<bool>().prop_map(|granted| Raft::Vote(Vote { granted })),
+        1 => any::<bool>().prop_map(|granted| Raft::Vote(Vote::new(granted))),
         6 => (numbers(), number(), entries()).prop_map(
             |((round, session, stream), commit, (prev, entries))| Raft::Append(Append {
                 round: Round(round),
@@ -477,6 +478,7 @@ fn raft_body() -> BoxedStrategy<Raft> {
             stream: StreamId(stream),
             match_index: Index(index),
             clock: raft::Time(0),
+released: None,
         })),
         3 => (number(), number(), position()).prop_map(|(round, stream, hint)| {
             let (round, stream) = (Round(round), StreamId(stream));
@@ -617,7 +619,7 @@ fn what_is_for_another_key_under_our_name_is_passed_over() {
     let newer = Term(world.node("a").replica.term().0 + 5);
     let refusal = || Message {
         term: newer,
-        body: Raft::Vote(Vote { granted: false }),
+        body: Raft::Vote(Vote::new(false)),
     };
     let own = world.node("a").config.key;
     world.say("a", &Body::Consensus(refusal(), Some(NodeKey(own.0 + 1))));
