@@ -229,7 +229,11 @@ impl Pair {
     ) -> PairStatus {
         let is_storing_order = self.is_vouched() && !self.notebook.durable().is_vouched;
         let mut status = PairStatus::new(self.kind());
-        status.peer = self.peer.as_ref().map(|(_, name)| name.to_string());
+        let peer = self
+            .peer
+            .as_ref()
+            .filter(|(key, name)| !node.has_left(*key, name));
+        status.peer = peer.map(|(_, name)| name.to_string());
         status.is_ready = self.is_ready_to_go_alone(node);
         status.awaits_operator = is_storing_order || self.left_behind(node, outage).is_some();
         status.is_split = node.split_brain.is_split();
@@ -289,9 +293,11 @@ impl Pair {
         let other = node.name_of(key)?;
         if is_silent(key) && !configuration.is_voter(key) && !node.is_online(key) {
             let peer = other.to_string();
-            let is_explained = self
+            let has_other_key = self
                 .node_with_other_key(node)
                 .is_some_and(|(it, _)| it == other);
+            let is_replaced = node.mode.is_elect() && node.presence.tracks_other_than(&other, key);
+            let is_explained = has_other_key || is_replaced || node.has_left(key, &other);
             return (!is_explained).then_some(Trouble::Alone { peer });
         }
         let differs = node.peers.tiebreaker(key)? != Some(ours as u8);

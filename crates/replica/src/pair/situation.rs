@@ -89,6 +89,11 @@ impl Situation<'_> {
     }
 
     /// Whether this member is online.
+    /// Whether a node of `elect` has given up its vote and shut down. In a rollout it does not come back.
+    pub(super) fn has_left(&self, key: NodeKey, name: &Name) -> bool {
+        self.mode.is_elect() && !self.is_voter(key) && self.presence.was_stopped(name.as_str(), key)
+    }
+
     pub(super) fn is_online(&self, key: NodeKey) -> bool {
         let member = self.raft.and_then(|raft| raft.configuration().name(key));
         member.is_some_and(|member| self.reaches(key, member))

@@ -634,6 +634,11 @@ impl Presence {
         self.nodes.contains_key(name)
     }
 
+    /// Whether a node with this name and another id has announced itself.
+    pub(crate) fn tracks_other_than(&self, name: &Name, key: NodeKey) -> bool {
+        (self.nodes.get(name)).is_some_and(|it| it.said.claim.node.key != key)
+    }
+
     /// All nodes are asked with this challenge, tracked or not.
     pub(crate) fn open_call(&mut self, challenge: u64, until: Time) {
         self.open_call = Some((challenge, until));

@@ -233,8 +233,15 @@ impl Steering {
             (Some(successor), _) => MemberChange::Promote(*successor),
             (None, Some(stops)) => MemberChange::Demote(stops),
             (None, None) => {
+                // A leader that has only just won has not heard all voters yet.
+                let stays = |(key, name): (&NodeKey, &String)| {
+                    *key != cx.endpoint.key
+                        && cx.reaches(*key, name)
+                        && !self.was_told_to_stop(cx, *key)
+                };
+                let awaits_voter = cx.mode.is_elect() && configuration.voters.iter().any(stays);
                 return VotePassing::waiting_if(
-                    has_online_partner(cx) || self.is_scaling_down(cx, facts),
+                    awaits_voter || has_online_partner(cx) || self.is_scaling_down(cx, facts),
                 );
             }
         };

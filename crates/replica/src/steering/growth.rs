@@ -175,6 +175,12 @@ impl Steering {
             leave: leave.into_iter().filter(|key| !is_replaced(*key)).collect(),
         };
         let here: Vec<NodeKey> = votes.stay.iter().chain(&votes.spares).copied().collect();
+        // A newcomer may be the replacement of a voter that has only just gone, and then the cluster has not grown.
+        let is_offline = |(key, name): (&NodeKey, &String)| !cx.reaches(*key, name);
+        let target = match cx.mode.is_elect() && configuration.voters.iter().any(is_offline) {
+            true => target.min(configuration.voters.len().max(3)),
+            false => target,
+        };
         let next = match here[..] {
             [me, other] if may_pair(configuration, other) => BTreeSet::from([me, other]),
             _ => votes.next(target),
