@@ -104,13 +104,27 @@ impl Replica {
     /// Stops waiting for keys whose ephemeral directories have ended with their processes.
     pub(super) fn give_up_lost_keys(&mut self) {
         let is_newcomer = awaited_by_newcomer(&self.cx).is_some();
+        // The cluster that this one has yielded to may have ended since.
+        let superior = self.split_brain.superior().cloned();
+        let superior = superior.filter(|_| !self.split_brain.has_foreign_nodes());
         let waits = (is_newcomer
+            || superior.is_some()
             || self.voter_monitor.has_lost_quorum() && self.situation().cluster_has_keys())
             && self.cx.mode.is_elect()
             && self.cx.phase == Phase::Running
             && self.cx.reaches_broker()
             && !self.steering.is_leaving();
         if !self.survivors.is_check_due(&self.cx, waits) {
+            return;
+        }
+        if let Some(leader) = superior {
+            if self
+                .survivors
+                .has_cluster_ended(&self.cx, self.backing.census(), &leader)
+            {
+                self.split_brain.forget_superior();
+                self.cx.event(Event::HoldersEnded { keeps_keys: true });
+            }
             return;
         }
         // A node with the keys is online, and knows better who else has them.

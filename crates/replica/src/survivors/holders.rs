@@ -168,6 +168,22 @@ impl Survivors {
             .all(|it| self.is_gone_for_good(cx, census, it))
     }
 
+    /// Whether the keys of another cluster, which had this leader, have ended with the processes of all its nodes.
+    pub(crate) fn has_cluster_ended(
+        &self,
+        cx: &Context,
+        census: Option<&Census>,
+        leader: &Name,
+    ) -> bool {
+        let is_replaced = |name: &Name| {
+            let is_ours = |key| cx.is_member(key);
+            (*name == cx.endpoint.name || cx.presence.get(name).is_some_and(|it| is_ours(it.key)))
+                && self.is_ephemeral(cx, name.as_str()) == Some(true)
+        };
+        let mut holders = cx.lobby.evidence.holders().chain([leader]);
+        holders.all(|it| is_replaced(it) || self.is_gone_for_good(cx, census, it))
+    }
+
     /// The names of the members that store the state, sorted. If there are too many, voters are preferred.
     pub(crate) fn key_holders(&self, cx: &Context) -> Vec<Name> {
         let Some(configuration) = cx.raft.as_ref().map(Raft::configuration) else {
