@@ -38,6 +38,8 @@ pub struct LeaderRecord {
     pub alone: Option<u64>,
     /// Tags of the services' copies that have not changed since then.
     pub unchanged: Vec<String>,
+    /// With `elect`: the longest lease that a node may still hold, if that exceeds the default.
+    pub longest_lease_ms: Option<u64>,
     /// The signature of `term` and `revision`. [`LeaderRecord::encode`] computes its own.
     pub tag: Option<String>,
 }
@@ -80,6 +82,7 @@ impl LeaderRecord {
             keys_on: list("keys_on").take(MAX_HOLDERS).filter_map(name).collect(),
             alone: json["alone"].as_u64(),
             unchanged: list("unchanged").filter_map(text).collect(),
+            longest_lease_ms: json["longest_lease_ms"].as_u64(),
             tag: text(&json["tag"]),
         })
     }
@@ -105,6 +108,9 @@ impl LeaderRecord {
         }
         if !self.unchanged.is_empty() {
             json["unchanged"] = self.unchanged.clone().into();
+        }
+        if let Some(millis) = self.longest_lease_ms {
+            json["longest_lease_ms"] = millis.into();
         }
         json.to_string().into_bytes()
     }

@@ -88,11 +88,17 @@ impl Failover {
 
     /// The shortest time in whole seconds that has this election timeout; the longest if none has.
     pub(crate) fn with_election_timeout(timeout: Duration) -> Failover {
+        Failover::shortest(|one| one.election_timeout() >= timeout)
+    }
+
+    /// The shortest time in whole seconds that has this lease; the longest if none has.
+    pub(crate) fn with_lease(lease: Duration) -> Failover {
+        Failover::shortest(|one| one.lease() >= lease)
+    }
+
+    fn shortest(fits: impl Fn(&Failover) -> bool) -> Failover {
         let all = (LEAST_OVER_A_BROKER.as_secs()..=MOST.as_secs()).map(Duration::from_secs);
-        let fitting = all
-            .map(Failover)
-            .find(|one| one.election_timeout() >= timeout);
-        fitting.unwrap_or(Failover(MOST))
+        all.map(Failover).find(fits).unwrap_or(Failover(MOST))
     }
 
     /// Returns the time as a `Duration`.

@@ -61,8 +61,8 @@ pub use formation::Plan;
 pub use formation::evidence::KeysOnDisk;
 pub use interface::{
     Autopilot, Backlog, Bequest, Config, Effect, Environment, Event, HandOver, Input, LeaderTask,
-    LeaseReason, Limit, Part, StartError, StopReason, Storage, TaskEnd, TooShort, TransferReason,
-    VoterState, Work, WriteId,
+    LeaseReason, Limit, Part, Resumption, StartError, StopReason, Storage, TaskEnd, TooShort,
+    TransferReason, VoterState, Work, WriteId,
 };
 pub use mode::{Mode, Preset};
 pub use pair::{Loss, PairEvent};

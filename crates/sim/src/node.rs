@@ -70,6 +70,8 @@ pub(crate) struct Host {
     pub(crate) life: u64,
     /// The first process since the machine was switched on.
     boot: Option<u64>,
+    /// What the last process has left in the machine's memory, and its node id.
+    resumption: Option<(raft::NodeKey, replica::Resumption)>,
     pub(crate) process: Option<Process>,
     pub(crate) started_at: Micros,
     /// When the last process ended.
@@ -128,6 +130,7 @@ impl Host {
             links: Vec::new(),
             life: 0,
             boot: None,
+            resumption: None,
             process: None,
             started_at: 0,
             died_at: None,
@@ -212,8 +215,10 @@ impl World {
         let witness = self.is_witness(host);
         let h = &mut self.hosts[host];
         h.life += 1;
-        // Only a stored permit depends on a clock that outlasts the process.
-        if h.boot.is_none() || self.plan.profile.take_over_after == 0 {
+        // Only a stored permit and a resumed lead depend on a clock that outlasts the process.
+        let profile = &self.plan.profile;
+        if h.boot.is_none() || (profile.take_over_after == 0 && !profile.elects) {
+            h.resumption = None;
             h.clock = Clock::new(now, begins_at, ppm, slew_ppm);
             h.boot = Some(h.life);
         }
@@ -226,6 +231,11 @@ impl World {
             let plan = client.plan();
             Process::Client(Box::new(client), plan)
         } else {
+            let has_replicas = self.plan.profile.has_replicas;
+            let mut bequest = self.sites.elections.on_start(host, has_replicas);
+            if let Some((_, left)) = h.resumption.filter(|(key, _)| *key == h.disk.key) {
+                bequest = bequest.resuming(left);
+            }
             let config = Config {
                 settings,
                 ring: h.other_key.as_ref().unwrap_or(&self.ring).clone(),
@@ -239,10 +249,7 @@ impl World {
                     .filter(|after| !after.is_zero()),
                 pair_notes: h.disk.pair_notes.clone(),
                 boot: h.boot,
-                bequest: self
-                    .sites
-                    .elections
-                    .on_start(host, self.plan.profile.has_replicas),
+                bequest,
                 services: replica::ServiceRecords {
                     count: crate::standby::count_services,
                     ..service::RECORDS
@@ -289,8 +296,10 @@ impl World {
         let now = self.now;
         let h = &mut self.hosts[host];
         h.boot.take_if(|_| death == Death::Host);
-        if h.process.take().is_none() {
-            return;
+        match h.process.take() {
+            Some(Process::Node(node, _)) => h.resumption = Some((h.disk.key, node.resumption())),
+            Some(Process::Client(..)) => {}
+            None => return,
         }
         h.life += 1;
         h.paused = false;
@@ -692,8 +701,10 @@ impl World {
             // Relinquish follows.
             Told::Transfer { .. } | Told::TransferFailed { .. } | Told::NoSuccessor => {}
             Told::Voter { .. } | Told::Members { .. } => {}
-            Told::LeaseLapsed { .. } | Told::ShorterFailover { .. } | Told::HoldersEnded { .. } => {
-            }
+            Told::LeaseLapsed { .. }
+            | Told::ShorterFailover { .. }
+            | Told::LongerLease { .. }
+            | Told::HoldersEnded { .. } => {}
         }
     }
 

@@ -116,7 +116,8 @@ pub struct RealDisk {
     lock: Option<File>,
 }
 
-const LOCK: &str = "LOCK";
+/// The name of the file that a process locks while it uses the directory.
+pub const LOCK: &str = "LOCK";
 
 /// What stands in it while a process has the directory, and after one that was killed.
 const IN_USE: &[u8] = b"in use\n";

@@ -67,7 +67,7 @@ mod store;
 mod sys;
 
 pub use crash::{Counts, CrashDisk, CrashFile, Crashed};
-pub use disk::{Disk, DiskFile, RealDisk, RealFile};
+pub use disk::{Disk, DiskFile, LOCK, RealDisk, RealFile};
 pub use error::{OpenError, WriteError};
 pub use give_up::give_up;
 pub use identity::Identity;

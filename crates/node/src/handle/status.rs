@@ -34,7 +34,7 @@ pub struct Status {
     /// The leader's lease, or `None` until the cluster is formed. A failover takes about this long. Unless it was set, it
     /// grows if the broker is distant or the link stalls, and the leader logs why it changes.
     ///
-    /// The default of 1 s grows to 5 s at a round trip of 25 ms, and for ten minutes after the lease has lapsed under a
+    /// The default of 1 s grows to up to 5 s at a round trip of 25 ms or more, and for ten minutes after the lease has lapsed under a
     /// living leader, as on Wi-Fi or a busy machine. The work then outlasts broker restarts of 2 s at a round trip of
     /// 80 ms, and of 1 s at 300 ms. The lease does not grow for stalls while a node of version 0.4 or older is online, or
     /// is still a member.

@@ -480,7 +480,7 @@ impl ClusterLog {
             }
             Event::LeaseChanged { lease, reason } => {
                 let level = match reason {
-                    LeaseReason::Stall(_) => Level::WARN,
+                    LeaseReason::Stall(Some(_)) => Level::WARN,
                     _ => Level::INFO,
                 };
                 let message = timing::lease_changed(*lease, reason);
@@ -492,6 +492,10 @@ impl ClusterLog {
             }
             Event::ShorterFailover { node } => {
                 let message = timing::shorter_failover(node);
+                self.say("timing", now, Level::WARN, &message, Fields::default());
+            }
+            Event::LongerLease { lease } => {
+                let message = timing::longer_lease(*lease);
                 self.say("timing", now, Level::WARN, &message, Fields::default());
             }
             Event::HoldersEnded { keeps_keys } => {

@@ -37,6 +37,7 @@ use crate::metrics::{CommitTimer, Metrics};
 use crate::runtime::broker_sessions::{self, BrokerSessions};
 use crate::runtime::fence::Fence;
 use crate::runtime::from_clients::FromClients;
+use crate::runtime::resume_file::ResumeFile;
 use crate::runtime::side_files::SideFile;
 use crate::runtime::status_publisher::{StatusPublisher, View};
 use crate::runtime::system_state;
@@ -57,6 +58,7 @@ pub(crate) struct Driver {
     pub(crate) direct: Option<DirectPaths>,
     pub(crate) writer: Writer,
     pub(crate) written: mpsc::UnboundedReceiver<Written>,
+    pub(crate) resume_file: Option<ResumeFile>,
     pub(crate) fence: Option<Fence>,
     pub(crate) commands: mpsc::Receiver<Command>,
     pub(crate) shared: Arc<Shared>,
@@ -209,6 +211,9 @@ impl Driver {
         }
         // A claim that is withdrawn or shortened must be so before anyone is told why.
         self.shared.set_leases(self.leases());
+        if let Some(file) = &mut self.resume_file {
+            file.store(self.replica.resumption());
+        }
         self.shared.set_cluster_id(self.replica.cluster_id());
         self.shared.renewals.schedule().gatherings = self.replica.gatherings();
         self.shared.commit_time.set(self.replica.commit_time());

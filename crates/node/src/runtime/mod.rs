@@ -13,6 +13,26 @@ pub(crate) mod driver;
 pub(crate) mod fence;
 pub(crate) mod from_clients;
 mod idle_runtime;
+#[cfg(target_os = "linux")]
+mod resume_file;
+#[cfg(not(target_os = "linux"))]
+mod resume_file {
+    use replica::Resumption;
+
+    pub(crate) enum ResumeFile {}
+
+    impl ResumeFile {
+        pub(crate) fn open(_: &std::path::Path, _: raft::NodeKey) -> Option<ResumeFile> {
+            None
+        }
+
+        pub(crate) fn stored(&self) -> Resumption {
+            match *self {}
+        }
+
+        pub(crate) fn store(&mut self, _: Resumption) {}
+    }
+}
 mod side_files;
 pub(crate) mod start;
 mod status_publisher;

@@ -42,6 +42,7 @@ use crate::runtime::default_dir;
 use crate::runtime::driver::{Driver, DriverState, End, SharedPlan};
 use crate::runtime::fence::Fence;
 use crate::runtime::idle_runtime;
+use crate::runtime::resume_file::ResumeFile;
 use crate::runtime::side_files::SideFile;
 use crate::runtime::timing::Timing;
 use crate::runtime::volatile_dir;
@@ -83,6 +84,7 @@ struct Opened {
     replica: Replica,
     writer: Writer,
     written: mpsc::UnboundedReceiver<Written>,
+    resume_file: Option<ResumeFile>,
     /// The warning about a volatile directory, if it is to wait for the first key.
     volatile: Option<String>,
 }
@@ -327,6 +329,11 @@ impl NodeBuilder {
         }
         let lease_ms = u32::try_from(self.election_timeout.as_millis()).unwrap_or(u32::MAX);
         let (id, cluster, voters) = (&names.id, &names.cluster, &names.voters);
+        let resume_file = (self.mode.is_elect())
+            .then(|| ResumeFile::open(&checked.data_dir, identity.key))
+            .flatten();
+        let resumption = resume_file.as_ref().map(ResumeFile::stored);
+        let resumption = resumption.unwrap_or_default();
         let config = Config {
             prefix: self.prefix.clone(),
             metric: checked.metric,
@@ -361,8 +368,10 @@ impl NodeBuilder {
             has_local_clients: checked.direct.as_ref().is_some_and(|it| it.is_local_only),
             bequest: match bequest {
                 Some(bequest) => bequest,
-                None if storage.is_ephemeral() => Bequest::default(),
-                None => Bequest::of_machine(self.keys_on_machine(checked).await),
+                None if storage.is_ephemeral() => Bequest::default().resuming(resumption),
+                None => {
+                    Bequest::of_machine(self.keys_on_machine(checked).await).resuming(resumption)
+                }
             },
             services: service::RECORDS,
             ..Config::new(id.clone(), identity.key, cluster.clone(), voters.clone())
@@ -384,6 +393,7 @@ impl NodeBuilder {
             replica,
             writer,
             written,
+            resume_file,
             volatile,
         })
     }
@@ -550,6 +560,7 @@ impl NodeBuilder {
             direct: direct.map(|direct| direct.begin(connected.drawn_ids, log.clone())),
             writer: opened.writer,
             written: opened.written,
+            resume_file: opened.resume_file,
             fence: self.fence.clone().map(Fence::new),
             commands: std::mem::replace(commands, mpsc::channel(1).1),
             shared: Arc::clone(shared),

@@ -122,6 +122,9 @@ pub struct Report {
     /// The end of the sender's log, if it has keys and no leader, and a program could let it take over.
     #[n(20)]
     pub log_end: Option<raft::LogPosition>,
+    /// From a node of `elect` that follows no leader: whether it may work without listening for other clusters first.
+    #[n(21)]
+    pub may_work: Option<bool>,
 }
 
 /// The part of a report by which a node with `--take-over-after` learns that its peer has not taken over.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use protocol::channel::endpoint::Publish;
 use protocol::leader_record::LeaderRecord;
 use protocol::name::Metric;
-use raft::{LeadershipToken, Lease, Raft, Term, Time};
+use raft::{LeadershipToken, Lease, Raft, Settings, Term, Time};
 
 use crate::announcer::Announcer;
 use crate::context::Context;
@@ -39,6 +39,8 @@ pub(crate) struct Leadership<'a> {
     /// No heartbeat is known to have passed the broker. The node may then have missed another cluster's hint, and with
     /// it the highest term.
     pub(crate) is_unheard: bool,
+    /// How long a node of `elect` has to listen before it leads a new cluster.
+    pub(crate) longest_lease: Duration,
     /// This node is the only voter of a pair.
     pub(crate) is_alone: bool,
     /// The services' copies that have not changed since it began to vote alone.
@@ -52,6 +54,7 @@ pub(super) struct Hint {
     metric: Metric,
     token: Option<LeadershipToken>,
     revision: u64,
+    longest_lease: Duration,
     alone: Option<u64>,
     unchanged: Vec<String>,
     /// If the cluster stores keys: the index of the configuration whose members are listed.
@@ -123,6 +126,7 @@ impl Announcer {
             metric: status.map_or(cx.metric, |it| it.metric),
             token: leadership.token,
             revision: leadership.revision,
+            longest_lease: leadership.longest_lease,
         };
         if self.hint.published.as_ref() == Some(&hint) {
             return;
@@ -142,6 +146,8 @@ impl Announcer {
             },
             alone: hint.alone,
             unchanged: hint.unchanged.clone(),
+            longest_lease_ms: (hint.longest_lease > Settings::LONG_LEASE)
+                .then(|| hint.longest_lease.as_millis() as u64),
             tag: None,
         };
         self.hint.published = Some(hint);

@@ -56,6 +56,8 @@ pub(super) struct Signs {
     refounds: bool,
     /// This process has already waited for the stopped cluster, as one of its nodes.
     has_given_up: bool,
+    /// It has also made sure that no other cluster can lead, so it neither listens again nor lets another node found.
+    has_listened: bool,
     awaited: Option<Awaited>,
     /// The record of the cluster that this node has decided to found, while the disk takes it.
     founds: Option<Formation>,
@@ -108,6 +110,12 @@ impl Lobby {
     pub(crate) fn set_cluster_given_up(&mut self) {
         if let Some(signs) = &mut self.auto {
             signs.has_given_up = true;
+        }
+    }
+
+    pub(crate) fn set_has_listened(&mut self, has_listened: bool) {
+        if let Some(signs) = &mut self.auto {
+            signs.has_listened = has_listened && signs.has_given_up;
         }
     }
 
@@ -244,7 +252,8 @@ impl Lobby {
             false if signs.was_cut_off => LISTEN_LONG,
             _ => LISTEN,
         };
-        if now < since + self.listening_time(listens) {
+        let has_listened = signs.has_listened;
+        if !has_listened && now < since + self.listening_time(listens) {
             return None;
         }
         if let Some(trouble) = self.obstacle(now).or_else(|| self.shared_key()) {
@@ -263,13 +272,13 @@ impl Lobby {
         if self.lacks_replicas {
             return None;
         }
-        if self.witness || !self.may_found() || self.is_formed_nearby(now) || self.is_for_another()
-        {
+        if self.witness || !self.may_found() {
             return None;
         }
         // Only a broadcast reaches a cluster that has no leader, and so sends nothing by itself. The round trip
         // of this node's status, for which the first one waits, may take a quarter of the time.
-        if now < self.crowd.silent_until + self.listening_time(LISTEN) * 3 / 4 {
+        let has_asked = now >= self.crowd.silent_until + self.listening_time(LISTEN) * 3 / 4;
+        if !has_listened && (!has_asked || self.is_formed_nearby(now) || self.is_for_another()) {
             return None;
         }
         let voters = BTreeMap::from([(self.key, self.me.to_string())]);
@@ -323,7 +332,7 @@ impl Lobby {
             .map(|awaits| self.evidence.obstacle(awaits, is_empty));
         match &signs.awaited {
             // The nodes that are heard have no keys, which shows nothing about those that are off.
-            Some(awaited) if keys.is_none() => {
+            Some(awaited) if keys.is_none() && !signs.has_listened => {
                 let mut voters: Vec<String> = awaited.voters.values().cloned().collect();
                 voters.sort();
                 (!awaited.is_lost()).then_some(Trouble::Leaderless { voters })

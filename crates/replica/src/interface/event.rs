@@ -115,6 +115,11 @@ pub enum Event {
         /// The member's name.
         node: String,
     },
+    /// Another node has a longer failover time, or had one. This node waits for its lease before it leads a new cluster.
+    LongerLease {
+        /// The longest lease of that node.
+        lease: Duration,
+    },
     /// The missing nodes had the keys in ephemeral directories and have ended, so this node no longer waits for them.
     HoldersEnded {
         /// Whether a running node still has a copy.

@@ -25,7 +25,7 @@ use raft::{LeaseEpoch, Persist, PersistSeq, Time};
 use crate::client::requests::Token;
 use crate::work::Availability;
 
-pub use bequest::Bequest;
+pub use bequest::{Bequest, Resumption};
 pub use config::{Autopilot, Config, HandOver, StartError, Storage};
 pub use event::{
     Event, LeaseReason, Limit, Part, StopReason, TooShort, TransferReason, VoterState,

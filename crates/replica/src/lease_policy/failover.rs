@@ -47,6 +47,11 @@ impl LeasePolicy {
             .stall_lease(cx)
             .filter(|_| source == LeaseSource::Failover)
             .unwrap_or((lease, reason));
+        // A voter without a failover time asks for no more than the link allows.
+        let lease = match source {
+            LeaseSource::Failover => lease,
+            _ => lease.max(settings.fitted_to(measured.round_trip).lease()),
+        };
         let follows_failover = agreed.lease_source() == LeaseSource::Failover;
         let wanted = settings.with_lease(lease);
         if source != LeaseSource::Failover && !follows_failover {
@@ -116,6 +121,13 @@ impl LeasePolicy {
             let node = cx.display_name(key).to_string();
             cx.event(Event::ShorterFailover { node });
         }
+    }
+
+    /// Returns the longest lease of a peer that asks for a longer failover time than this node.
+    pub(crate) fn longer_lease_of(&self, cx: &Context, peer: NodeKey) -> Option<Duration> {
+        let (lease, ..) = self.lease_asked_by(cx, peer)?;
+        let (own, ..) = self.lease_asked_by(cx, cx.endpoint.key)?;
+        (lease > own).then(|| Failover::with_lease(lease).long_lease(Duration::ZERO))
     }
 
     fn find_shorter_failover(&self, cx: &Context) -> Option<NodeKey> {

@@ -174,7 +174,11 @@ impl LeasePolicy {
     /// The long lease and the reason for it, if stalls are expected.
     fn stall_lease(&self, cx: &Context) -> Option<(Duration, LeaseReason)> {
         let reason = self.expects_stalls(cx)?;
-        Some((self.long_lease(cx)?, reason))
+        let longest = self.long_lease(cx)?;
+        match cx.mode.is_elect() && self.failover.is_none() {
+            true => Some((longest.min(self.stalls.needed_lease(cx.now)), reason)),
+            false => Some((longest, reason)),
+        }
     }
 
     /// Whether the lease is still the short one with which a test cluster starts. By its length alone, it would count as an
@@ -231,10 +235,10 @@ impl LeasePolicy {
                 ));
             }
             fitted = fitted.with_lease(fitted.lease().max(lease));
-        } else if settings.lease() == Settings::LONG_LEASE && !is_short {
-            if let Some(older) = self.older_release {
+        } else if cx.raft.as_ref().is_some_and(Raft::has_long_lease) && !is_short {
+            let fitted = settings.fitted_to(longest_without_outages(measured));
+            if let Some(older) = self.older_release.filter(|_| fitted != settings) {
                 let reason = LeaseReason::OlderRelease(cx.display_name(older).to_string());
-                let fitted = settings.fitted_to(longest_without_outages(measured));
                 return Some(LeaseChange::new(fitted, LeaseSource::Automatic, reason));
             }
             reason = LeaseReason::Steady;
@@ -323,7 +327,7 @@ mod tests {
         let config = config().electing();
         let (mut cx, mut policy) = (leader(&config), LeasePolicy::new(&config));
         let mut lease_after = |round_trip_ms| {
-            policy.on_round_trip(Duration::from_millis(round_trip_ms), false);
+            policy.on_round_trip(Duration::from_millis(round_trip_ms), false, cx.now);
             cx.now = cx.now + CHECK_INTERVAL;
             let check = policy.begin_check(&mut cx).unwrap();
             let change = policy.next_lease(&mut cx, check);

@@ -14,10 +14,19 @@ use crate::failover::Failover;
 use crate::interface::{Event, LeaseReason};
 use crate::lease_policy::LeasePolicy;
 
-/// A broker is distant if no round trip of a session is shorter than this. Load adds to single round trips, and
+/// A broker is distant if no recent round trip of a session is shorter than this. Load adds to single round trips, and
 /// distance to all of them.
 const DISTANT: Duration = Duration::from_millis(25);
 const DISTANT_SAMPLES: u32 = 3;
+
+/// How long a short round trip shows that the broker is near, at least. It is forgotten after twice that time.
+const DISTANCE_MEMORY: Duration = Duration::from_secs(60);
+
+/// The lease grows by this many times the round trip beyond [`DISTANT`], and so is the long lease from 56 ms on.
+const DISTANCE_LEASE_FACTOR: u32 = 133;
+
+/// After a stall, the lease grows to this many times its length.
+const STALL_LEASE_FACTOR: u32 = 2;
 
 /// How long further stalls are expected after one.
 const STALL_MEMORY: Duration = Duration::from_secs(10 * 60);
@@ -27,8 +36,10 @@ const LONGEST_STALL: Duration = Settings::LONG_LEASE.saturating_mul(2);
 
 #[derive(Default)]
 pub(super) struct Stalls {
-    /// The shortest round trip to the broker in this session, and the number of samples.
+    /// The shortest recent round trip to the broker in this session, and the number of samples.
     fastest: Option<(Duration, u32)>,
+    /// The shortest one of the current period, and when that began.
+    fastest_of_period: Option<(Duration, Time)>,
     /// The round trip, if the broker is distant.
     pub(super) distance: Option<Duration>,
     /// The last contact with the current leader, or as the leader.
@@ -37,6 +48,8 @@ pub(super) struct Stalls {
     predecessor: Option<LeaderContact>,
     /// When the last stall ended, and its length if this node has measured it.
     last_stall: Option<(Time, Option<Duration>)>,
+    /// The lease that outlasts the stalls which are still remembered.
+    stall_lease: Duration,
     /// The lease in the last step.
     lease: Duration,
     has_warned: bool,
@@ -49,6 +62,26 @@ struct LeaderContact {
 }
 
 impl Stalls {
+    fn recent_stall(&self, now: Time) -> Option<Option<Duration>> {
+        let (at, length) = self.last_stall?;
+        (now.since(at) < STALL_MEMORY).then_some(length)
+    }
+
+    fn on_stall(&mut self, now: Time, length: Option<Duration>, lease: Duration) {
+        let earlier = self.recent_stall(now).map(|_| self.stall_lease);
+        self.stall_lease = lease.max(earlier.unwrap_or_default());
+        self.last_stall = Some((now, length));
+    }
+
+    /// The step of the lease that suits the distance and the recent stalls.
+    pub(super) fn needed_lease(&self, now: Time) -> Duration {
+        let for_distance = self
+            .distance
+            .map(|it| DISTANCE_LEASE_FACTOR * it.saturating_sub(DISTANT));
+        let for_stalls = self.recent_stall(now).map(|_| self.stall_lease);
+        Settings::long_lease_step(for_distance.max(for_stalls).unwrap_or_default())
+    }
+
     /// Records a contact. Returns the previous one if this one is newer, or is of another leader.
     fn on_contact(&mut self, contact: LeaderContact) -> Option<LeaderContact> {
         // A node that gets the lead back still has the last heartbeat of its earlier term.
@@ -69,10 +102,8 @@ impl LeasePolicy {
             return None;
         }
         let stalls = &self.stalls;
-        let recent = stalls.last_stall;
-        let recent = recent.filter(|(at, _)| cx.now.since(*at) < STALL_MEMORY);
         let distant = stalls.distance.map(LeaseReason::DistantBroker);
-        distant.or(recent.map(|(_, length)| LeaseReason::Stall(length)))
+        distant.or(stalls.recent_stall(cx.now).map(LeaseReason::Stall))
     }
 
     /// Whether the program's work stops when the lease ends. Services and locks have their own times to live, so a
@@ -109,7 +140,7 @@ impl LeasePolicy {
         // A follower does not learn why the lease has grown. It assumes a stall, so that it keeps the lease if it
         // becomes the leader.
         if std::mem::replace(&mut stalls.lease, lease) < lease && is_long && !leads && !is_loaded {
-            stalls.last_stall = Some((now, None));
+            stalls.on_stall(now, None, lease);
         }
         if let Some(former) = returned {
             stalls.predecessor = None;
@@ -135,7 +166,8 @@ impl LeasePolicy {
         if is_explained || length <= self.short_lease(cx) || length > LONGEST_STALL {
             return;
         }
-        self.stalls.last_stall = Some((cx.now, Some(length)));
+        self.stalls
+            .on_stall(cx.now, Some(length), STALL_LEASE_FACTOR * length);
         let lease = self.stalls.lease;
         let has_interrupted = match kind {
             Silence::Own => length > lease,
@@ -157,15 +189,20 @@ impl LeasePolicy {
 
     /// A new session may take another route. The last result stands until that is measured.
     pub(crate) fn on_reconnected(&mut self) {
-        self.stalls.fastest = None;
+        (self.stalls.fastest, self.stalls.fastest_of_period) = (None, None);
     }
 
     /// Records a round trip to the broker. Under load, it can only show that the broker is near.
-    pub(crate) fn on_round_trip(&mut self, took: Duration, is_loaded: bool) {
+    pub(crate) fn on_round_trip(&mut self, took: Duration, is_loaded: bool, now: Time) {
         if is_loaded && took >= DISTANT {
             return;
         }
-        let (before, samples) = self.stalls.fastest.unwrap_or((took, 0));
+        let (mut before, samples) = self.stalls.fastest.unwrap_or((took, 0));
+        let period = self.stalls.fastest_of_period.get_or_insert((took, now));
+        period.0 = period.0.min(took);
+        if now.since(period.1) >= DISTANCE_MEMORY {
+            before = std::mem::replace(period, (took, now)).0;
+        }
         let fastest = took.min(before);
         self.stalls.fastest = Some((fastest, samples.saturating_add(1)));
         if !self.needs_round_trip() {

@@ -1,5 +1,7 @@
 //! Collects what `announcer` publishes, and passes the leader's hint on to the parts that read it.
 
+use std::time::Duration;
+
 use protocol::leader_record::{LeaderRecord, Signed};
 use raft::{Role, Term};
 
@@ -44,6 +46,7 @@ impl Replica {
             has_keys: !node.is_free_of_keys(),
             key_proposed_at: self.server.key_proposed_at(),
             is_unheard: cx.mode.is_elect() && self.split_brain.passed_heartbeat().is_none(),
+            longest_lease: self.split_brain.awaited_lease(),
             is_alone: has_peer && cx.has_tiebreaker() && node.votes_alone(),
             unchanged_copies: self.pair.as_ref().map_or(&[], Pair::unchanged_copies),
         };
@@ -62,7 +65,14 @@ impl Replica {
         if let Some(pair) = &mut self.pair {
             pair.on_leader_hint(record.as_ref(), signed.is_some());
         }
-        if record.is_none() {
+        if let Some(record) = &record {
+            let lease = Duration::from_millis(record.longest_lease_ms.unwrap_or_default());
+            self.await_longer_lease(lease);
+            // A retained record may be older than what a peer or the disk has shown.
+            if record.token.is_some() && signed.is_some() && !retained {
+                self.split_brain.on_exclusive_lease(lease);
+            }
+        } else {
             // The operator has given up the nodes that are offline.
             self.cx
                 .lobby

@@ -2,7 +2,7 @@
 
 use protocol::state::store::Store;
 use protocol::wire::{Body, Formation, Hello, command, to_vec};
-use raft::{Durable, HardState, Payload, Persist, PersistSeq, Raft, Role};
+use raft::{Durable, HardState, LeaseSource, Payload, Persist, PersistSeq, Raft, Role};
 
 use crate::context::{Context, Phase};
 use crate::formation::Step;
@@ -90,11 +90,20 @@ impl Replica {
             self.restore(&snapshot.clone());
         }
         let seed = self.cx.endpoint.nonces.draw();
-        let raft = Raft::new(key, self.cx.options, seed, durable, now);
+        let mut raft = Raft::new(key, self.cx.options, seed, durable, now);
+        // A new cluster of `elect` has had no leader, and `contact.rs` excludes those of other clusters.
+        let is_founder = self.cx.mode.is_elect() && formation.is_auto() && voter && empty;
+        if let Some(epoch) = self.ended_epoch.or(is_founder.then(|| raft.lease_epoch())) {
+            raft = raft.with_released(epoch);
+        }
         self.cx.raft = Some(match self.cx.endpoint.speaks() >= CHECKSUM_VERSION {
             true => raft.with_checksums(Store::digest_of),
             false => raft,
         });
+        let agreed = self.cx.raft.as_ref().map(Raft::settings);
+        if let Some(agreed) = agreed.filter(|it| it.lease_source() == LeaseSource::Failover) {
+            self.await_longer_lease(agreed.settings.lease());
+        }
         self.disk.schedule_snapshot(&self.cx, saved);
         self.steering.on_started(&self.cx);
         self.cx.outdated.rank = true;
@@ -273,6 +282,9 @@ impl Replica {
     pub(super) fn on_status_changed(&mut self) {
         let leader = self.cx.raft.as_ref().and_then(Raft::leader);
         if leader != self.cx.consensus.last_leader {
+            if self.cx.consensus.last_leader == Some(self.cx.endpoint.key) {
+                self.cx.event(Event::Relinquish);
+            }
             self.cx.consensus.last_leader = leader;
             self.duplicates.on_leader_known(&self.cx, leader.is_some());
             self.cx

@@ -20,9 +20,12 @@
 //!
 //! The only voter of a pair may keep working without a session. `pair/lone.rs` says when.
 
+use std::time::Duration;
+
 use raft::{Lease, LeaseEpoch, Term, Time};
 
 use crate::context::Phase;
+use crate::interface::Event;
 use crate::replica::Replica;
 use crate::split_brain::Situation;
 
@@ -93,6 +96,14 @@ impl Replica {
             let is_barred = self.split_brain.is_barred(&self.situation());
             let term = self.backing.poll(&mut self.cx, is_barred);
             self.skip_term(term);
+        }
+    }
+
+    /// Makes this node listen for as long as another one may hold a lease.
+    pub(super) fn await_longer_lease(&mut self, lease: Duration) {
+        if self.split_brain.on_longer_lease(lease) {
+            let lease = self.split_brain.awaited_lease();
+            self.cx.event(Event::LongerLease { lease });
         }
     }
 

@@ -113,7 +113,12 @@ impl Replica {
                 self.lease_policy.set_interest(interest);
             }
             Input::SetWork(work) => self.steering.set_work(work),
-            Input::Relinquished => self.consensus(raft::Input::Relinquished),
+            Input::Relinquished => {
+                if !self.cx.leads() {
+                    self.backing.release(&mut self.cx);
+                }
+                self.consensus(raft::Input::Relinquished);
+            }
             Input::SystemStopping => self.on_system_stopping(),
             Input::Leave => self.leave(),
             Input::SetKeys(ring) => {
@@ -272,7 +277,14 @@ impl Replica {
         {
             return Ok(()); // Another broker has already delivered this frame.
         }
+        // A frame of a process that is not admitted yet cannot be read, and may be a heartbeat too.
+        let mut may_be_heartbeat =
+            self.cx.mode.is_elect() && self.cx.endpoint.is_cluster_broadcast(&topic, payload);
         for incoming in received? {
+            may_be_heartbeat &= matches!(
+                &incoming.body,
+                Body::Consensus(it, _) if matches!(it.body, raft::message::Body::Append(_))
+            );
             let is_client =
                 || !self.cx.is_member(incoming.key) && !self.cx.presence.tracks(&incoming.from);
             // A roll call also sends status requests, to single nodes. Those need no test of the paths.
@@ -283,7 +295,13 @@ impl Replica {
             }
             self.on_incoming(incoming)?;
         }
+        if may_be_heartbeat {
+            self.split_brain.on_other_leader(self.cx.now);
+        }
         for (name, key, incarnation) in self.cx.endpoint.take_admitted() {
+            if let Some(lease) = self.lease_policy.longer_lease_of(&self.cx, key) {
+                self.await_longer_lease(lease);
+            }
             if key == self.cx.endpoint.key {
                 self.duplicates
                     .on_duplicate_lives(&mut self.cx, &name, incarnation);

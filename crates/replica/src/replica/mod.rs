@@ -34,7 +34,7 @@ mod take_over;
 mod troubles;
 
 use protocol::wire::{Body, Problem, RollAnswer};
-use raft::{Durable, Lease, Raft, Time};
+use raft::{Durable, Lease, LeaseEpoch, Raft, Time};
 
 use crate::announcer::Announcer;
 use crate::backing::{Backing, Promise};
@@ -85,6 +85,8 @@ pub struct Replica {
     log_summary: SummaryCache,
     /// The lease as it stood when a session last ended.
     lease_at_cut_off: Option<Lease>,
+    /// The last epoch in which the previous process on this data directory was exclusive.
+    ended_epoch: Option<LeaseEpoch>,
     /// The floor of tokens that a take-over in this process has set, or 0.
     skipped_tokens: u64,
     /// The newest file in which this node's state was kept after it lost to a take-over.
@@ -145,6 +147,7 @@ impl Replica {
             services: config.services,
             log_summary: SummaryCache::default(),
             lease_at_cut_off: None,
+            ended_epoch: None,
             skipped_tokens: 0,
             set_aside: None,
             config_problem: None,
@@ -384,6 +387,7 @@ impl Replica {
             let link_time = self.cx.link_time().max(2 * self.unanswered_probe());
             self.cx.lobby.set_pace(link_time, is_admitting);
         }
+        self.cx.lobby.set_has_listened(self.split_brain.has_right());
         let step = self.cx.lobby.on_time(self.cx.now);
         self.form(step);
         if self.cx.lobby.formation().is_none() {

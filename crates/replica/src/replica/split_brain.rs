@@ -91,6 +91,7 @@ impl Replica {
                 }
             }
             Action::Probe => self.probe(),
+            Action::Notice => self.cx.endpoint.broadcast_as_stranger(),
             Action::Consensus(input) => self.consensus(input),
             Action::Propose(write) => {
                 self.cx.propose_own(write);

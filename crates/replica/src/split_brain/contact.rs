@@ -14,8 +14,11 @@
 //! b                    │── listens for X ───│── may lead
 //! ```
 //!
-//! X does not depend on the cluster's current lease, so a new node needs no knowledge of its predecessor. The rules
-//! assume one broker process. `docs/internals/split-brain.md` has the full argument.
+//! The right of rule 3 outlasts the process, and passes to a cluster that the node creates after a *notice*. That is
+//! a broadcast which every other node takes for another cluster's heartbeat.
+//!
+//! X does not depend on the cluster's current lease, so a new node needs no knowledge of its predecessor. If it does
+//! learn of a longer X, it listens for that. The rules assume one broker process. `docs/internals/split-brain.md` has the full argument.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -31,15 +34,28 @@ const HEARTBEAT_RESOLUTION: Duration = Duration::from_millis(5);
 /// The interval of probes while a node listens.
 const LISTENING_PROBES: Duration = Duration::from_millis(400);
 
+/// The right after a restart is rounded down to this, so that it is not stored after every heartbeat.
+const RESTART_RESOLUTION_MICROS: u64 = 200_000;
+
+/// How long a notice may take to pass the broker on a fast link.
+const NOTICE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// No configuration has a longer X.
+const MAX_LEASE: Duration = Duration::from_secs(600);
+
 #[derive(Default)]
 pub(super) struct Contact {
     /// X: the longest lease that a node with this configuration holds.
     longest_lease: Duration,
+    /// The longest X that is known of any node which may still lead.
+    awaited_lease: Duration,
     session: Session,
     /// How many sessions this node has had.
     sessions: u32,
-    /// The newest heartbeat that a lease may count from.
+    /// The newest confirmed heartbeat, while this node has the right to lead.
     confirmed: Option<Time>,
+    /// That heartbeat is a predecessor's. It gives the right to continue, but no lease.
+    is_inherited: bool,
     /// Another cluster was met, and has not given way to this node.
     is_opposed: bool,
     probed_at: Time,
@@ -65,12 +81,24 @@ struct Session {
     first_confirmed_at: Option<Time>,
     /// The leader that was asked whether it is exclusive, and when.
     asked: Option<(NodeKey, Time)>,
+    /// When another node of this cluster last sent what may have been a heartbeat.
+    other_leader_at: Option<Time>,
+    /// When this node gave notice that it is about to create a cluster.
+    notice_at: Option<Time>,
+}
+
+impl Session {
+    /// Whether a probe has come back that was sent after the leader published its term.
+    fn has_recorded_term(&self) -> bool {
+        self.first_confirmed_at.is_some() && self.heard_until > self.first_confirmed_at
+    }
 }
 
 impl Contact {
     pub(super) fn new(longest_lease: Duration) -> Contact {
         Contact {
             longest_lease,
+            awaited_lease: longest_lease,
             ..Contact::default()
         }
     }
@@ -90,12 +118,22 @@ impl Contact {
         (self.confirmed, self.session.quiet_since) = (None, Some(now));
     }
 
-    fn update(&mut self, node: &Situation<'_>) {
+    /// How long a confirmed heartbeat keeps other clusters from leading.
+    fn longest_gap(&self, node: &Situation<'_>) -> Duration {
         // If such a peer creates a cluster, it may listen only for the length of its own lease.
-        let longest_gap = match node.has_impatient_peer {
+        match node.has_impatient_peer {
             true => self.lease(node),
             false => self.longest_lease,
-        };
+        }
+    }
+
+    /// The newest heartbeat that a lease may count from.
+    fn lease_start(&self) -> Option<Time> {
+        self.confirmed.filter(|_| !self.is_inherited)
+    }
+
+    fn update(&mut self, node: &Situation<'_>) {
+        let longest_gap = self.longest_gap(node);
         self.confirmed.take_if(|at| node.now >= *at + longest_gap);
 
         // A broker may drop messages for a client that does not read, so a long silence proves nothing.
@@ -120,17 +158,30 @@ impl Contact {
             session.first_confirmed_at.get_or_insert(node.now);
         }
         // No other node stores a sole voter's term, so the broker has to have it before the first claim.
-        let is_recorded = !node.votes_alone() || session.passed > session.first_confirmed_at;
+        let is_recorded = !node.votes_alone() || session.has_recorded_term();
         if self.confirmed.is_some() || (heard_until >= listens_until && is_recorded) {
             let passed = session.passed.filter(|at| node.now < *at + longest_gap);
             self.confirmed = self.confirmed.max(passed);
+            self.is_inherited &= !(is_recorded && passed.is_some());
         }
+        if node.leads() && self.lease_start().is_some() {
+            self.awaited_lease = self.longest_lease;
+        }
+    }
+
+    /// Whether this node had listened for X at the time `at`, and has heard no other leader since it began.
+    fn has_heard_nobody(&self, node: &Situation<'_>, at: Time) -> bool {
+        let since = self.session.quiet_since.max(self.session.other_leader_at);
+        since.is_none_or(|since| at >= since + self.listening_time(node))
+    }
+
+    fn listening_time(&self, node: &Situation<'_>) -> Duration {
+        settings(node).with_lease(self.awaited_lease).lease_wait()
     }
 
     /// When the lease of any leader that this node has not heard is over.
     fn listens_until(&self, node: &Situation<'_>) -> Option<Time> {
-        let wait = settings(node).with_lease(self.longest_lease).lease_wait();
-        Some(self.session.quiet_since? + wait)
+        Some(self.session.quiet_since? + self.listening_time(node))
     }
 
     fn lease(&self, node: &Situation<'_>) -> Duration {
@@ -141,24 +192,27 @@ impl Contact {
         if !(node.is_running && node.is_connected) || self.stands_by {
             return None;
         }
-        let due = [self.listening_probe_at(node), self.renewal_probe_at(node)];
+        let due = [
+            self.listening_probe_at(node),
+            self.renewal_probe_at(node),
+            self.record_probe_at(node),
+        ];
         due.into_iter().flatten().min()
     }
 
     /// A node that may soon lead probes while it listens, to notice lost messages, and once more when its wait ends.
-    /// One that has yet to create its cluster goes on slowly, since a long silence would restart the wait.
+    /// Afterwards it probes only before a long silence would restart the wait.
     fn listening_probe_at(&self, node: &Situation<'_>) -> Option<Time> {
         let may_lead =
             node.leads() || node.raft.is_none() || (!node.is_led && node.is_voter(node.key));
-        let ends_at = self
-            .listens_until(node)
-            .filter(|_| may_lead && self.confirmed.is_none())?;
-        if self.session.heard_until >= Some(ends_at) {
-            return node
-                .raft
-                .is_none()
-                .then(|| self.probed_at + self.longest_lease / 3);
+        if !may_lead {
+            return None;
         }
+        let is_listening =
+            |at: &Time| self.confirmed.is_none() && self.session.heard_until < Some(*at);
+        let Some(ends_at) = self.listens_until(node).filter(is_listening) else {
+            return Some(self.probed_at.max(self.session.alive_at) + self.longest_lease / 2);
+        };
         let next = self.probed_at + LISTENING_PROBES.max(round_trip(node) / 2);
         Some(if self.probed_at < ends_at {
             next.min(ends_at)
@@ -173,8 +227,18 @@ impl Contact {
             .raft
             .filter(|raft| raft.leads() && node.votes_alone())?;
         let heartbeat = *self.session.heartbeats.back()?;
-        let gap = raft.heartbeat_interval().max(round_trip(node)) / 2;
+        let gap = match self.session.passed {
+            Some(_) => raft.heartbeat_interval().max(round_trip(node)) / 2,
+            None => HEARTBEAT_RESOLUTION,
+        };
         (heartbeat > self.probed_at).then(|| heartbeat.max(self.probed_at + gap))
+    }
+
+    /// A sole voter sends a probe right behind the record of its term.
+    fn record_probe_at(&self, node: &Situation<'_>) -> Option<Time> {
+        let at = self.session.first_confirmed_at?;
+        (node.leads() && node.votes_alone() && self.probed_at <= at)
+            .then(|| at + HEARTBEAT_RESOLUTION)
     }
 
     /// The leader to ask whether it is exclusive, which spares a new member the wait. In a later session, the answer
@@ -297,7 +361,98 @@ impl SplitBrain {
         self.contact.as_ref()?.probe_at(node)
     }
 
-    /// How long a node that creates a cluster listens before it leads.
+    /// Another node of this cluster has sent a broadcast that may have been a heartbeat.
+    pub(crate) fn on_other_leader(&mut self, now: Time) {
+        if let Some(contact) = &mut self.contact {
+            contact.session.other_leader_at = Some(now);
+        }
+    }
+
+    /// Whether a cluster that this node creates now could lead without listening first.
+    pub(super) fn may_give_notice(&self, node: &Situation<'_>) -> bool {
+        let has_listened = |contact: &Contact| contact.has_heard_nobody(node, node.now);
+        self.contact.as_ref().is_some_and(has_listened) && !self.has_foreign_nodes()
+    }
+
+    /// Gives notice of a new cluster, if that spares its wait. Returns whether the node may leave its cluster now.
+    pub(super) fn give_notice(&mut self, node: &Situation<'_>) -> bool {
+        let may = self.may_give_notice(node);
+        let Some(contact) = self.contact.as_mut().filter(|_| may) else {
+            return true;
+        };
+        let Some(at) = contact.session.notice_at else {
+            contact.session.notice_at = Some(node.now);
+            contact.session.heartbeats.push_back(node.now);
+            self.actions.extend([Action::Notice, Action::Probe]);
+            return false;
+        };
+        contact.session.passed >= Some(at) || node.now >= at + node.time_limit(NOTICE_TIMEOUT, 2)
+    }
+
+    /// The node stays in its cluster after all.
+    pub(super) fn withdraw_notice(&mut self) {
+        if let Some(contact) = &mut self.contact {
+            contact.session.notice_at = None;
+        }
+    }
+
+    /// The right that a cluster inherits if this node creates one now: rule 2, with the notice as its first heartbeat.
+    pub(crate) fn right_of_successor(&self, node: &Situation<'_>) -> Option<(Time, Time)> {
+        let contact = self.contact.as_ref()?;
+        let at = contact.session.notice_at?;
+        let has_passed = contact.session.passed >= Some(at);
+        (has_passed && contact.has_heard_nobody(node, at) && !self.has_foreign_nodes())
+            .then(|| (at, at + contact.longest_gap(node)))
+    }
+
+    /// The right that the next process on this data directory inherits. It would not know of a handshake under way.
+    pub(crate) fn right_after_restart(&self, node: &Situation<'_>) -> Option<(Time, Time)> {
+        let contact = self.contact.as_ref().filter(|it| !it.is_opposed)?;
+        let at = contact.confirmed?;
+        let at = Time(at.0 - at.0 % RESTART_RESOLUTION_MICROS);
+        Some((at, at + contact.longest_gap(node))).filter(|_| !self.has_foreign_nodes())
+    }
+
+    pub(crate) fn inherit_right(&mut self, (at, until): (Time, Time), now: Time) {
+        if let Some(contact) = self.contact.as_mut().filter(|_| at <= now) {
+            // The shorter X of the two processes counts.
+            let micros = contact.longest_lease.as_micros() as u64;
+            contact.confirmed = until.0.checked_sub(micros).map(|it| at.min(Time(it)));
+            contact.is_inherited = true;
+        }
+    }
+
+    /// Whether this node could lead without listening first.
+    pub(crate) fn has_right(&self) -> bool {
+        (self.contact.as_ref()).is_some_and(|contact| contact.confirmed.is_some())
+    }
+
+    /// The same for the ranking of clusters. A follower cannot speak for its leader.
+    pub(super) fn may_work(&self, node: &Situation<'_>) -> Option<bool> {
+        (self.contact.is_some() && (node.leads() || !node.is_led)).then(|| self.has_right())
+    }
+
+    /// Another node may have this X. Returns whether that lengthens this node's wait.
+    pub(crate) fn on_longer_lease(&mut self, lease: Duration) -> bool {
+        let lease = lease.min(MAX_LEASE);
+        let contact = self.contact.as_mut().filter(|it| lease > it.awaited_lease);
+        contact.map(|it| it.awaited_lease = lease).is_some()
+    }
+
+    /// A leader with this X is exclusive, so it has waited for all longer leases.
+    pub(crate) fn on_exclusive_lease(&mut self, lease: Duration) {
+        if let Some(contact) = &mut self.contact {
+            contact.awaited_lease = lease.clamp(contact.longest_lease, contact.awaited_lease);
+        }
+    }
+
+    /// How long this node would listen before it leads.
+    pub(crate) fn awaited_lease(&self) -> Duration {
+        let contact = self.contact.as_ref();
+        contact.map_or(Duration::ZERO, |contact| contact.awaited_lease)
+    }
+
+    /// How long a node that creates a cluster listens before it leads, at least.
     pub(super) fn founding_wait(&self) -> Duration {
         let contact = self.contact.as_ref();
         contact.map_or(Duration::ZERO, |contact| contact.longest_lease)
@@ -311,7 +466,7 @@ impl SplitBrain {
     /// Whether the leader of another cluster may still hold a lease.
     pub(crate) fn awaits_contact(&self) -> bool {
         let contact = self.contact.as_ref();
-        contact.is_some_and(|contact| contact.confirmed.is_none())
+        contact.is_some_and(|contact| contact.lease_start().is_none())
     }
 
     /// Ends a lease no later than one lease after the last confirmed heartbeat.
@@ -319,7 +474,9 @@ impl SplitBrain {
         let Some(contact) = &self.contact else {
             return Some(granted);
         };
-        let until = granted.until.min(contact.confirmed? + contact.lease(node));
+        let until = granted
+            .until
+            .min(contact.lease_start()? + contact.lease(node));
         Some(Lease { until, ..granted })
     }
 }

@@ -190,6 +190,10 @@ impl SplitBrain {
         let has_keys = hello.standing.is_some_and(|it| !it.is_free_of_keys);
         let mut our_side = self.credentials(node, ours, theirs, process.0, is_fork);
         our_side.knows_founder &= self.may_displace(node, has_keys);
+        // A follower does not give way to a leader that has to wait.
+        if node.is_led && !node.leads() && report.may_work == Some(false) {
+            our_side.may_work = Some(true);
+        }
         let their_side = Credentials::of_hello(ours, theirs, process.0, hello, &report);
         Some(ForeignClusterState {
             cluster: theirs.digest(),
@@ -222,6 +226,7 @@ impl SplitBrain {
             is_recovered_from_other: ours.is_recovered_from(theirs),
             knows_founder: self.knows_founder(node, newcomer(theirs, is_fork), speaker),
             must_stay: !(ours.is_auto() && node.is_free_of_keys()),
+            may_work: self.may_work(node),
             members: node.member_count(),
             active_members: self.active_members(node),
             // Without a leader it is about to have its next one.

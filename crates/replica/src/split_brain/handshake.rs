@@ -45,6 +45,8 @@ pub(super) struct Handshake {
     stance: Stance,
     pub(super) floors: Floors,
     pub(super) told: Told,
+    /// Since when this leader knows of a term that is not below its own.
+    outrun_at: Option<Time>,
     propose_at: Time,
     /// The floor in the state, and whether a claim with a token at or below it is left.
     outdated: (u64, bool),
@@ -142,6 +144,7 @@ impl SplitBrain {
             let announced = self.announcement(node, to, state);
             (report.bid, report.echo) = (announced.bid, announced.echo);
             report.knows_founder = announced.knows_founder;
+            report.may_work = self.may_work(node);
             report.highest_token = node.highest_token();
             report.highest_term = node.raft.map_or(Term(0), |raft| raft.last().term);
             report.longest_claim_ms = self.longest_claim(node).as_millis() as u64;
@@ -164,6 +167,7 @@ impl SplitBrain {
         let may_echo = state.rank.by_operator().is_none_or(Ordering::is_lt);
         Announced {
             leads: node.leads(),
+            is_led: node.is_led,
             active_members: if state.is_fork {
                 self.active_members(node)
             } else {
@@ -403,11 +407,15 @@ impl SplitBrain {
 
     /// Raises tokens and term above those of other clusters, once these give out no more.
     pub(crate) fn rise_above_others(&mut self, node: &Situation<'_>) {
+        let is_outrun = node.leads() && self.handshake.told.term >= node.term();
+        let outrun_at = is_outrun.then(|| self.handshake.outrun_at.unwrap_or(node.now));
+        self.handshake.outrun_at = outrun_at;
         if !node.leads() || !self.is_unopposed(node) {
             return;
         }
-        // The broker's term may be that of a leader that is still there, and is heard within a lease.
-        let has_waited = node.raft.and_then(Raft::lease).is_some();
+        // The term may be that of this leader's successor, which a higher one would depose. A quorum rules that out.
+        let has_waited = node.raft.and_then(Raft::lease).is_some()
+            && node.raft.and_then(Raft::confirmed_at) >= outrun_at;
         if has_waited && !self.others.has_suspects(|key| node.is_member(key)) {
             self.handshake.floors.note(0, self.handshake.told.term);
         }

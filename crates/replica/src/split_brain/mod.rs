@@ -64,6 +64,8 @@ pub(crate) enum Action {
     AskStatus(NodeKey),
     /// Send a probe to the broker and back.
     Probe,
+    /// Send a broadcast that all other nodes take for one of another cluster.
+    Notice,
     Consensus(raft::Input),
     /// Propose this as the leader's own write.
     Propose(Write),
@@ -119,7 +121,7 @@ impl SplitBrain {
             self.handshake_deadline(node).filter(|_| node.is_running),
             self.peer_deadline(node),
             self.retirement_deadline(node),
-            self.refounding.due,
+            self.refounding.due.filter(|_| !self.is_retiring()),
             self.contact_deadline(node),
         ];
         deadlines.into_iter().flatten().min()

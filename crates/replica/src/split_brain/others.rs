@@ -130,6 +130,7 @@ impl ForeignClusterState {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct Announced {
     pub(super) leads: bool,
+    pub(super) is_led: bool,
     pub(super) active_members: u32,
     pub(super) bid: Option<u64>,
     pub(super) echo: Option<u64>,

@@ -30,6 +30,8 @@ enum Rule {
     OlderBuild,
     /// Intact nodes do not follow an old image, and it often knows fewer members than they do.
     Followers,
+    /// Of two clusters of `elect` without keys, one may work at once, and the other would have to wait.
+    MayWork,
     KnowsFounder,
     MustStay,
     Seniority,
@@ -66,6 +68,7 @@ pub(super) struct Credentials {
     pub(super) knows_founder: bool,
     /// The cluster was told its voters, or holds keys of users.
     pub(super) must_stay: bool,
+    pub(super) may_work: Option<bool>,
     pub(super) members: u32,
     pub(super) active_members: u32,
     pub(super) term: Term,
@@ -93,6 +96,7 @@ impl Credentials {
             is_recovered_from_other: theirs.is_recovered_from(ours),
             knows_founder: report.knows_founder,
             must_stay: !(theirs.is_auto() && is_free_of_keys),
+            may_work: report.may_work,
             members: report.members,
             active_members: report.active_members,
             term: report.term,
@@ -137,6 +141,11 @@ pub(super) fn rank(ours: &Credentials, theirs: &Credentials, is_fork: bool) -> R
         true => theirs.leader.cmp(&ours.leader),
         false => theirs.founder.cmp(&ours.founder),
     };
+    let by_work = match (ours.may_work, theirs.may_work) {
+        _ if is_fork || ours.must_stay || theirs.must_stay => Ordering::Equal,
+        (Some(ours), Some(theirs)) => ours.cmp(&theirs),
+        _ => Ordering::Equal,
+    };
     let rules = [
         (Rule::Leaderless, only_if(!theirs.is_led, Ordering::Greater)),
         (
@@ -152,6 +161,7 @@ pub(super) fn rank(ours: &Credentials, theirs: &Credentials, is_fork: bool) -> R
             Rule::Followers,
             only_if(is_fork, followers(ours).cmp(&followers(theirs))),
         ),
+        (Rule::MayWork, by_work),
         (
             Rule::KnowsFounder,
             only_if(is_current, ours.knows_founder.cmp(&theirs.knows_founder)),

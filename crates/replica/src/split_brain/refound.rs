@@ -25,11 +25,11 @@ use crate::presence::{Claim, MAX_NODES, Standing};
 /// How long the other voters have to answer after this node has lost its session. They try to connect every second.
 const RECONNECT_TIME: Duration = Duration::from_secs(5);
 
-/// How long a majority has to restart, counting the lease that the founder of the new cluster waits out.
-const RESTART_TIME: Duration = Duration::from_secs(7);
+/// How long a majority has to restart, if the new cluster would have to wait for the longest lease.
+const RESTART_TIME: Duration = Duration::from_millis(1_880);
 
-/// The part of that time which is left however long the lease is.
-const MIN_RESTART_TIME: Duration = Duration::from_secs(1);
+/// The least time that it has.
+const SHORT_WAIT: Duration = Duration::from_secs(1);
 
 /// These times on a slow link or disk, in commits.
 const WAIT_COMMITS: u32 = 10;
@@ -143,7 +143,7 @@ impl SplitBrain {
 
     /// Leaves a cluster that has been without its majority for long enough.
     pub(crate) fn consider_refounding(&mut self, node: &Situation<'_>) {
-        if !node.mode.is_elect() {
+        if !node.mode.is_elect() || self.is_retiring() {
             return;
         }
         self.record_signs_of_life(node);
@@ -164,9 +164,13 @@ impl SplitBrain {
         if self.is_obsolete(node) {
             return self.retire_now(node, node.name.clone());
         }
-        if !self.may_refound(node) {
-            (self.refounding.due, self.refounding.majority_lost_at) = (None, None);
-            return;
+        let may_refound = self.may_refound(node);
+        // A leader works until its lease ends, and that time counts towards the wait.
+        if !may_refound || node.leads() {
+            let lost_at = self.refounding.majority_lost_at.unwrap_or(node.now);
+            self.refounding.majority_lost_at = may_refound.then_some(lost_at);
+            self.refounding.due = None;
+            return self.withdraw_notice();
         }
         self.ask_voters_for_keys();
         let lost_at = *self.refounding.majority_lost_at.get_or_insert(node.now);
@@ -176,7 +180,7 @@ impl SplitBrain {
             return;
         }
         self.refounding.due = Some(node.now + POLL_INTERVAL);
-        if self.have_claims_run_out(node) {
+        if self.have_claims_run_out(node) && self.give_notice(node) {
             self.retire_now(node, node.name.clone());
         }
     }
@@ -231,7 +235,11 @@ impl SplitBrain {
         let new_lease = self.founding_wait();
         let configuration = node.raft.map(Raft::configuration);
         let old_lease = configuration.map_or(new_lease, |known| known.settings.lease());
-        let restart = RESTART_TIME.saturating_sub(new_lease).max(MIN_RESTART_TIME);
+        // A node whose new cluster can lead at once loses little if the majority comes back just after it has left.
+        let (restart, after_wills) = match self.may_give_notice(node) {
+            true => (SHORT_WAIT, Duration::ZERO),
+            false => (RESTART_TIME, SHORT_WAIT),
+        };
         let Refounding {
             contact_at,
             started_at,
@@ -251,7 +259,7 @@ impl SplitBrain {
             // A broker that shuts down publishes the wills just before it ends this node's session.
             None => restarted
                 .max(reconnected)
-                .max(majority_lost_at + MIN_RESTART_TIME),
+                .max(majority_lost_at + after_wills),
         };
         waited.max(lease_ended)
     }
@@ -261,8 +269,7 @@ impl SplitBrain {
         let is_auto = node.formation.is_some_and(|ours| ours.is_auto());
         listens
             && is_auto
-            && !node.is_led
-            && !self.is_retiring()
+            && (node.leads() || !node.is_led)
             && node.census.is_none_or(|census| census.has_majority())
             && !self.is_majority_alive(node)
             && !node.cluster_has_keys()

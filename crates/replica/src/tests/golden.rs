@@ -1082,6 +1082,7 @@ fn frames_about_other_clusters() {
             pair: None,
             pairings: None,
             log_end: None,
+            may_work: None,
             lacks: None,
             forked_from: Some([9; 16].into()),
         }));

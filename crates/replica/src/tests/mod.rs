@@ -48,6 +48,7 @@ mod reads;
 mod refounding;
 mod replicas;
 mod requests;
+mod resuming;
 mod retained;
 mod retirement;
 mod rollouts;

@@ -268,7 +268,8 @@ fn a_member_with_a_shorter_failover_time_is_named_and_never_leads_beside_a_stall
     let is_warning = |it: &&Event| matches!(it, Event::ShorterFailover { node } if node == "b");
     assert_eq!(events(&fleet).filter(is_warning).count(), 1);
     assert_eq!(lease(&fleet), SECOND);
-    stall(&mut fleet, &["a"], 12 * SECOND);
+    stall(&mut fleet, &["a"], 14 * SECOND);
+    fleet.run(2);
     fleet.world.forget_retained();
     fleet.start("b");
     fleet.run(11);

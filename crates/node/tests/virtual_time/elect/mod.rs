@@ -1,5 +1,6 @@
 //! Tests `RaftNode::elect`, including leader work that fails or runs through an outage.
 
+mod downtime;
 mod work;
 
 use std::convert::identity;

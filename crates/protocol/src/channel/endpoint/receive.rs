@@ -189,12 +189,22 @@ impl Endpoint {
         Ok(Some(incoming))
     }
 
+    /// Whether a frame claims to be a broadcast of another process in this endpoint's cluster.
+    pub fn is_cluster_broadcast(&self, topic: &Topic, payload: &Bytes) -> bool {
+        let is_of_peer = |header: Header| {
+            Some(header.cluster) == self.cluster_id() && header.incarnation != self.incarnation
+        };
+        matches!(topic, Topic::Broadcast { .. })
+            && Header::parse(payload, self.newest).is_ok_and(is_of_peer)
+    }
+
     /// The sender of a frame of another cluster, if it holds our key. It may be long gone.
     pub fn foreign_sender(&self, topic: &Topic, payload: &Bytes) -> Option<(Name, NodeKey)> {
         let (from, _) = frame_ends(topic)?;
         let header = Header::parse(payload, self.newest).ok()?;
         self.check_key(topic, payload).ok()?;
-        Some((from.clone(), header.node_key))
+        // The broker may return the frame of `broadcast_as_stranger`.
+        (header.incarnation != self.incarnation).then(|| (from.clone(), header.node_key))
     }
 
     /// Whether a frame was sealed under our key, of whatever cluster it is.

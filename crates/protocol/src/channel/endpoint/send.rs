@@ -4,7 +4,8 @@
 use bytes::Bytes;
 
 use super::Endpoint;
-use crate::channel::frame::{Destination, OLDEST, SEAL_TAG, USUAL, VERSION};
+use crate::channel::frame::{Destination, OLDEST, SEAL_TAG, Sealer, USUAL, VERSION};
+use crate::channel::keys::ClusterId;
 use crate::channel::parts::{self, ANY_PACKET};
 use crate::name::Name;
 use crate::wire::{Body, Handshake, Value, append_to, to_vec};
@@ -134,6 +135,16 @@ impl Endpoint {
     pub fn broadcast_in_lobby(&mut self, body: &Body) {
         let topic = self.broadcast_topic.clone();
         self.seal_lobby(topic, Destination::All, body);
+    }
+
+    /// Broadcasts a frame of a cluster that does not exist. Every release takes it for a sign of another leader.
+    pub fn broadcast_as_stranger(&mut self) {
+        let cluster = ClusterId::new(self.topics.root(), Some(&[0; 32]));
+        let name = self.name.clone();
+        let sealer = Sealer::new(&self.ring, cluster, name, self.key, self.incarnation);
+        let own = self.formed.replace((cluster, sealer));
+        self.broadcast(&Body::Probe);
+        self.formed = own;
     }
 
     /// To one process in the lobby.

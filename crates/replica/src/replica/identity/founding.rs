@@ -8,9 +8,9 @@ use protocol::channel::refused::Refused;
 use protocol::name::Name;
 use protocol::state::tokens::Told;
 use protocol::topic::Topic;
-use raft::Time;
+use raft::{Raft, Time};
 
-use crate::interface::Bequest;
+use crate::interface::{Bequest, Resumption};
 use crate::presence::OBSERVER;
 use crate::replica::Replica;
 
@@ -29,6 +29,22 @@ impl Replica {
             promise: Some(self.backing.promise().shifted(self.cx.now, Time(0))),
             has_lost_majority: *successor == self.cx.endpoint.name,
             keys_on_disk: self.cx.lobby.evidence.on_disk.clone(),
+            resumption: Resumption {
+                epoch: None,
+                right: self.split_brain.right_of_successor(&self.situation()),
+            },
+            longest_lease: self.split_brain.awaited_lease(),
+        }
+    }
+
+    /// Returns what the next process on this data directory may rely on if this one ends now.
+    pub fn resumption(&self) -> Resumption {
+        let epoch = self.cx.raft.as_ref().and_then(Raft::last_exclusive_epoch);
+        Resumption {
+            epoch: epoch
+                .or(self.ended_epoch)
+                .filter(|_| self.cx.mode.is_elect()),
+            right: self.split_brain.right_after_restart(&self.situation()),
         }
     }
 
@@ -43,6 +59,11 @@ impl Replica {
         }
         if bequest.has_lost_majority {
             self.cx.lobby.set_cluster_given_up();
+        }
+        self.ended_epoch = bequest.resumption.epoch;
+        self.split_brain.on_longer_lease(bequest.longest_lease);
+        if let Some(right) = bequest.resumption.right {
+            self.split_brain.inherit_right(right, self.cx.now);
         }
     }
 

@@ -215,7 +215,8 @@ impl Replica {
             self.name_probe.round_trip = Some(took);
             self.announce_round_trip();
             let is_loaded = self.cx.presence.rush.causes_load(self.cx.now);
-            self.lease_policy.on_round_trip(took, is_loaded);
+            self.lease_policy
+                .on_round_trip(took, is_loaded, self.cx.now);
             if !is_loaded {
                 self.measure_distance();
             }
