@@ -1,6 +1,6 @@
 //! The downtime that safety requires after one event, in milliseconds.
 //!
-//! The rule has four parts:
+//! The rule has five parts:
 //!
 //! 1. **Work that nothing has hit goes on.** A standby's fate and a reset connection require no downtime, because the
 //!    leader still holds its lease. But a consumer with keys commits each call, for which the leader of two nodes needs
@@ -8,9 +8,14 @@
 //! 2. **A successor waits for the lease.** It cannot tell a dead leader from one that is cut off and still working. The
 //!    wait ends sooner if the leader returns with its disk, because it knows that its earlier process has ended.
 //! 3. **Nodes that know nothing of the past wait for the longest lease,** since any node may hold one. This applies to
-//!    the first start, to empty disks, and to nodes that were all away for longer than that lease.
+//!    the first start, to empty disks, and to nodes whose next heartbeat cannot pass the broker within that lease. A new
+//!    process of `replicas` knows nothing of the promises that its predecessor has made.
 //! 4. **Nodes that need a majority wait until it is back.** `replicas` needs one, and so do stored keys on three or
 //!    more nodes.
+//! 5. **Silence proves nothing until the keep-alive has run out.** Silent standbys may be behind a cut bridge, where
+//!    they elect a leader, so only their wills let the last node go on. A silent connection may only have stalled.
+//!
+//! A process also has to connect, and to find its name free, before it can do anything.
 
 use crate::plan::{Event, Plan, Target};
 use crate::run::RESTART_DELAY;
@@ -18,19 +23,37 @@ use crate::run::RESTART_DELAY;
 /// The longest lease of nodes with default settings.
 const LONGEST_DEFAULT_LEASE: u64 = 5_120;
 
+/// The round trips in which a new process connects, and finds its name free.
+const START_ROUND_TRIPS: u64 = 7;
+
+/// The round trips from then on until a heartbeat is confirmed: a handshake, a pre-vote, a vote and the first entry.
+const ELECTION_ROUND_TRIPS: u64 = 9;
+
+/// The longest pause between two attempts to connect.
+const RECONNECT_PAUSE: u64 = 1_000;
+
 /// How long `ephemeral` nodes with keys wait for nodes that were killed, according to the manual.
 const EPHEMERAL_WAIT: u64 = 60_000;
 
-/// Returns the longest lease that any node of the plan can hold.
-pub(crate) fn longest_lease(plan: &Plan) -> u64 {
+/// Returns the failover times that the nodes of the plan have at some time.
+fn failover_times(plan: &Plan) -> impl Iterator<Item = u64> {
     let rolled = plan.events().filter_map(|event| match event {
         Event::Rollout { failover, .. } => failover,
         _ => None,
     });
-    let leases = rolled
-        .chain(plan.options.failover)
-        .map(|failover| failover * 6 / 10);
+    rolled.chain(plan.options.failover)
+}
+
+/// Returns the longest lease that any node of the plan can hold.
+pub(crate) fn longest_lease(plan: &Plan) -> u64 {
+    let leases = failover_times(plan).map(|failover| failover * 6 / 10);
     leases.fold(LONGEST_DEFAULT_LEASE, u64::max)
+}
+
+/// Returns the longest MQTT keep-alive of the plan's nodes.
+fn keep_alive(plan: &Plan) -> u64 {
+    let times = failover_times(plan).map(|failover| (failover / 2).max(5_000));
+    times.fold(3_000, u64::max)
 }
 
 /// Returns the floor for an event that hits a healthy site whose leader has this lease.
@@ -38,16 +61,20 @@ pub(crate) fn longest_lease(plan: &Plan) -> u64 {
 /// Returns `None` for failures of the handler, whose pauses serve other ends than safety.
 pub(crate) fn floor(plan: &Plan, event: Event, lease: u64) -> Option<u64> {
     let (nodes, longest) = (plan.round_trips.len(), longest_lease(plan));
-    let has_disks = !plan.options.ephemeral;
+    let has_memory = !plan.options.ephemeral && !plan.options.replicas;
+    let start = START_ROUND_TRIPS * plan.longest_round_trip();
     let (target, away, remembers) = match event {
         Event::Poison { .. } | Event::Outage { .. } => return None,
         Event::Reset { .. } | Event::Backlog { .. } => return Some(0),
         Event::Rollout { surges, .. } if surges || nodes > 1 => return Some(0),
-        Event::Rollout { new_names, .. } => (Target::All, RESTART_DELAY, has_disks && !new_names),
-        Event::Crash { target, down } => (target, down, has_disks),
-        Event::PowerCut { target, down } | Event::Replace { target, down } => (target, down, false),
-        // The leader cannot notice the silence before its lease is in doubt.
-        Event::Silence { target } => (target, lease, true),
+        Event::Rollout { new_names, .. } => {
+            (Target::All, RESTART_DELAY + start, has_memory && !new_names)
+        }
+        Event::Crash { target, down } => (target, down + start, has_memory),
+        Event::PowerCut { target, down } | Event::Replace { target, down } => {
+            (target, down + start, false)
+        }
+        Event::Silence { target } => (target, keep_alive(plan), true),
         Event::Stall { target, time } => (target, time, true),
         Event::BrokerAway { time, .. } => (Target::All, time, true),
     };
@@ -55,30 +82,40 @@ pub(crate) fn floor(plan: &Plan, event: Event, lease: u64) -> Option<u64> {
         target.count(nodes),
         matches!(target, Target::Leader | Target::All),
     );
+    let is_network = matches!(
+        event,
+        Event::Stall { .. } | Event::Silence { .. } | Event::BrokerAway { .. }
+    );
+    // Work under a lease outlasts the start of an outage, less the age of its last heartbeat. A consumer needs the broker.
+    let heartbeat = match failover_times(plan).next() {
+        Some(_) => lease * 2 / 5,
+        None => 400,
+    };
+    let bridged = match plan.consumer() {
+        None if is_network || !hits_leader => lease.saturating_sub(heartbeat),
+        _ => 0,
+    };
     let needs_majority = plan.options.replicas || plan.has_keys() && nodes >= 3;
     if hit == nodes || needs_majority && 2 * hit >= nodes {
-        let knows_past = remembers && away <= longest;
-        let keys = if plan.has_keys() && !has_disks && !remembers {
+        // A node that has lost its connection finds out that the outage is over only at its next attempt.
+        let reconnects = matches!(event, Event::BrokerAway { .. }) || away > keep_alive(plan);
+        let away = away + u64::from(is_network && reconnects) * RECONNECT_PAUSE.min(away);
+        let gap = heartbeat + away + ELECTION_ROUND_TRIPS * plan.longest_round_trip();
+        let knows_past = remembers && gap <= longest;
+        let keys = if plan.has_keys() && plan.options.ephemeral && !remembers {
             EPHEMERAL_WAIT
-        } else {
-            0
-        };
-        // Work under a lease outlasts the start of an outage of the network. A consumer needs the broker.
-        let is_network = matches!(event, Event::Stall { .. } | Event::BrokerAway { .. });
-        let bridged = if is_network && plan.consumer().is_none() {
-            lease
         } else {
             0
         };
         return Some(away.saturating_sub(bridged) + if knows_past { 0 } else { longest } + keys);
     }
-    let is_silent = matches!(
-        event,
-        Event::PowerCut { .. } | Event::Silence { .. } | Event::Stall { .. }
-    );
+    let is_silent = is_network || matches!(event, Event::PowerCut { .. });
     let blocks_commits = is_silent && nodes == 2 && plan.has_keys() && plan.consumer().is_some();
     Some(match (hits_leader, remembers) {
         (false, _) if blocks_commits => lease.min(away),
+        (false, _) if is_silent && nodes >= 3 && 2 * hit >= nodes => {
+            away.min(keep_alive(plan) * 3 / 2).saturating_sub(bridged)
+        }
         (false, _) => 0,
         (true, true) => lease.min(away),
         (true, false) => lease,

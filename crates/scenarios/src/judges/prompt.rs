@@ -58,8 +58,9 @@ impl Court<'_> {
     }
 
     fn delay_beyond_floor(&self, gap: &Range<u64>, span: &Span) -> Option<Delay> {
-        let is_after_return =
-            span.start + IN_TRANSIT < span.faults_ended && span.faults_ended <= gap.start;
+        // Until the lease has run out, a gap may still be the first effect of the fault.
+        let is_after_return = span.start + IN_TRANSIT < span.faults_ended
+            && span.faults_ended.max(span.start + span.lease) <= gap.start;
         let (situation, floor) = match span.phase {
             // Work that had resumed stops again when the machines return.
             Phase::Event(event) if is_after_return && event.target().is_some() => ("return", 0),

@@ -287,7 +287,7 @@ fn only_the_silent_standby_of_a_pair_may_hold_up_a_consumer_with_keys() {
     let (target, down) = (Target::Standby, 20_000);
     let (silence, crash) = (Event::Silence { target }, Event::Crash { target, down });
     for (count, nodes, event, expected) in [
-        (Some(Count::Total), 2, silence, 5_000),
+        (Some(Count::Total), 2, silence, 3_000),
         (
             Some(Count::Total),
             2,
@@ -304,5 +304,113 @@ fn only_the_silent_standby_of_a_pair_may_hold_up_a_consumer_with_keys() {
         }));
         plan.round_trips = vec![80; nodes];
         assert_eq!(floor(&plan, event, 5_000), Some(expected), "{event:?}");
+    }
+}
+
+/// Each case is the shrunk plan of a seed whose wait safety requires. `docs/internals/split-brain.md` has the reasons.
+#[test]
+fn a_wait_that_safety_requires_is_accepted_but_no_longer_one() {
+    let (all, standbys) = (Target::All, Target::Standbys);
+    let outage = Event::BrokerAway {
+        time: 5_000,
+        keeps_data: false,
+    };
+    let cases = [
+        (44, vec![80; 2], false, outage, 5_120, 6_400),
+        (
+            149,
+            vec![2; 3],
+            false,
+            Event::PowerCut {
+                target: standbys,
+                down: 20_000,
+            },
+            1_000,
+            3_900,
+        ),
+        (
+            218,
+            vec![80; 3],
+            true,
+            Event::Crash {
+                target: standbys,
+                down: 3_000,
+            },
+            5_120,
+            3_960,
+        ),
+        (
+            381,
+            vec![300; 2],
+            false,
+            Event::Crash {
+                target: all,
+                down: 100,
+            },
+            5_120,
+            7_320,
+        ),
+        (
+            410,
+            vec![2],
+            false,
+            Event::Silence {
+                target: Target::Leader,
+            },
+            1_000,
+            2_400,
+        ),
+        // These need no wait.
+        (
+            1,
+            vec![80; 3],
+            false,
+            Event::Crash {
+                target: all,
+                down: 100,
+            },
+            5_120,
+            660,
+        ),
+        (
+            1,
+            vec![80; 3],
+            false,
+            Event::Crash {
+                target: standbys,
+                down: 20_000,
+            },
+            5_120,
+            0,
+        ),
+    ];
+    for (seed, round_trips, replicas, event, lease, least) in cases {
+        let plan = Plan {
+            seed,
+            round_trips,
+            options: Options {
+                replicas,
+                ..Options::default()
+            },
+            steps: vec![Step { event, after: None }],
+            ..plan(Work::Lead { stores_key: false })
+        };
+        assert_eq!(floor(&plan, event, lease), Some(least), "{event:?}");
+        let is_accepted = |gap: u64| {
+            let history = History(vec![
+                (0, phase(Phase::Start)),
+                (0, Fact::FaultsEnded),
+                (5_000, Fact::Begun("a".into())),
+                (20_000, phase(Phase::Event(event))),
+                (20_000, Fact::Lease(lease)),
+                (20_000, Fact::FaultsEnded),
+                (20_500, Fact::Ended("a".into())),
+                (20_500 + gap, Fact::Begun("a".into())),
+                (100_000, phase(Phase::Stop)),
+            ]);
+            judge(&plan, &history).is_empty()
+        };
+        let bound = least + crate::floor::allowance(&plan);
+        assert!(is_accepted(bound) && !is_accepted(bound + 1), "{event:?}");
     }
 }
