@@ -28,6 +28,9 @@ pub(crate) struct Search {
     /// Prints a hash of each seed's trace, and the signatures of its findings.
     #[arg(long)]
     fingerprints: bool,
+    /// Prints every finding with its plan.
+    #[arg(long)]
+    details: bool,
 }
 
 /// The findings with one signature.
@@ -66,6 +69,9 @@ impl Search {
                 println!("seed {seed}: {:016x} {signatures:?}", outcome.fingerprint());
             }
             for finding in outcome.findings {
+                if self.details {
+                    println!("{}: {} in {json}", finding.signature, finding.detail);
+                }
                 let tally = tallies.entry(finding.signature.clone()).or_default();
                 if tally.count == 0 && !known.explains(&finding.signature) {
                     println!("NEW {}: {}", finding.signature, finding.detail);

@@ -40,6 +40,17 @@ fn every_known_failure_still_fails() {
 }
 
 #[test]
+fn no_fixed_failure_has_come_back() {
+    testkit::require!(can_repeat());
+    let none = testkit::temp_dir();
+    for file in std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/fixed")).unwrap() {
+        let (file, none) = (file.unwrap().path(), none.path().to_str().unwrap());
+        let (code, text) = scenarios(&["--plan", file.to_str().unwrap(), "--known", none]);
+        assert_eq!(code, Some(0), "{file:?}\n{text}");
+    }
+}
+
+#[test]
 fn a_known_failure_that_passes_must_be_taken_off_the_list() {
     let folder = testkit::temp_dir();
     let plan = r#"{"seed":1,"round_trips":[2],"work":{"lead":{"stores_key":false}},"steps":[]}"#;
