@@ -107,7 +107,15 @@ pub(crate) fn floor(plan: &Plan, event: Event, lease: u64) -> Option<u64> {
         } else {
             0
         };
-        return Some(away.saturating_sub(bridged) + if knows_past { 0 } else { longest } + keys);
+        // A broker without the session drops each reading until the consumer has subscribed, so only the next shows it at work.
+        let unseen = match event {
+            Event::BrokerAway {
+                keeps_data: false, ..
+            } if plan.consumer().is_some() => plan.reading_interval(),
+            _ => 0,
+        };
+        let wait = if knows_past { 0 } else { longest };
+        return Some(away.saturating_sub(bridged) + wait + keys + unseen);
     }
     let is_silent = is_network || matches!(event, Event::PowerCut { .. });
     let blocks_commits = is_silent && nodes == 2 && plan.has_keys() && plan.consumer().is_some();

@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::run::TICK;
+
 /// Everything that decides a run. All times are in milliseconds.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -189,6 +191,14 @@ impl Plan {
 
     pub(crate) fn longest_round_trip(&self) -> u64 {
         self.round_trips.iter().copied().fold(1, u64::max)
+    }
+
+    /// The time between two readings. A call with `exactly_once` costs several round trips, so a distant broker gets fewer.
+    pub(crate) fn reading_interval(&self) -> u64 {
+        match self.has_keys() {
+            true => (12 * self.longest_round_trip()).next_multiple_of(TICK),
+            false => TICK,
+        }
     }
 
     pub(crate) fn has_overlap(&self) -> bool {

@@ -19,7 +19,7 @@ use crate::site::Site;
 use crate::timeline::Timeline;
 
 /// How often a reading is published, and the logs are collected. All times are in milliseconds.
-const TICK: u64 = 1_000;
+pub(crate) const TICK: u64 = 1_000;
 
 const PROBE_INTERVAL: u64 = 4 * TICK;
 
@@ -355,7 +355,7 @@ impl Run<'_> {
         if self.next_tick <= now {
             let tick = now / TICK;
             self.next_tick = (tick + 1) * TICK;
-            if tick.is_multiple_of(self.ticks_per_reading()) {
+            if (tick * TICK).is_multiple_of(self.plan.reading_interval()) {
                 self.publish(1, Kind::Good, 0, None).await;
             }
             self.site.collect_logs();
@@ -410,14 +410,6 @@ impl Run<'_> {
                 .await;
         }
         first..self.published + 1
-    }
-
-    /// A call with `exactly_once` costs several round trips, so a distant broker gets fewer readings.
-    fn ticks_per_reading(&self) -> u64 {
-        match self.plan.has_keys() {
-            true => (12 * self.plan.longest_round_trip()).div_ceil(TICK),
-            false => 1,
-        }
     }
 
     fn schedule(&mut self, delay: u64, action: Action) {

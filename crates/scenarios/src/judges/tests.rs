@@ -414,3 +414,17 @@ fn a_wait_that_safety_requires_is_accepted_but_no_longer_one() {
         assert!(is_accepted(bound) && !is_accepted(bound + 1), "{event:?}");
     }
 }
+
+#[test]
+fn only_a_wiped_broker_costs_a_consumer_one_more_reading() {
+    let cost = |work| {
+        let away = |keeps_data| Event::BrokerAway {
+            time: 100,
+            keeps_data,
+        };
+        let floor = |keeps_data| floor(&plan(work), away(keeps_data), 5_000).unwrap();
+        floor(false) - floor(true)
+    };
+    assert_eq!(cost(Work::Consume(Consumer::default())), 1_000);
+    assert_eq!(cost(Work::Lead { stores_key: false }), 0);
+}
