@@ -11,6 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use replica::consumer::{BatchSize, SHOWN_FOR};
 use replica::{Action, ConsumerProgress, KeyRange, Step, Transaction};
 
+use super::stored_attempts::{COPY, PASS_COPY};
 use super::traits::BrokerTraits;
 use super::{ConsumeOptions, Endpoint, Message, MessagingError, Output, exact, filter, handling};
 use crate::brokers::setup::{checked, plain_session};
@@ -181,7 +182,12 @@ impl RaftNode {
             .transact(Transaction::of(keys.map(Action::Delete)))
             .await?;
         let clear = |suffix| consumer.swap_retained(consumer.topic(suffix), Some(String::new()));
-        tokio::join!(clear(""), clear(exact::STAMP));
+        tokio::join!(
+            clear(""),
+            clear(exact::STAMP),
+            clear(COPY),
+            clear(PASS_COPY)
+        );
         let (id, timeout) = (consumer.client_id(), self.kv().timeout());
         let options = self.messaging().endpoint().options().await?;
         // A clean session replaces the persistent one, and ends with its connection.
@@ -270,7 +276,9 @@ impl Consumer {
             self.filters
                 .iter()
                 .any(|it| is_below_root(it) && filter::matches(it, topic))
-                && topic != self.topic(exact::STAMP)
+                && [exact::STAMP, COPY, PASS_COPY]
+                    .iter()
+                    .all(|it| topic != self.topic(it))
         };
         is_below_root(topic) && !is_asked_for() || self.options.own_topics().any(|it| it == topic)
     }

@@ -348,6 +348,16 @@ impl<'a> Inbox<'a> {
         let (consumer, out) = (self.consumer, connection.window.out.clone());
         let (options, publisher) = (&consumer.options, out.publisher());
         let was_subscribed = publisher.is_resumed() && self.recorded.are_current();
+        let has_lost_keys = publisher.is_resumed() && !self.recorded.exist();
+        if has_lost_keys && consumer.node.status().voters.len() == 1 {
+            for stored in prepared
+                .attempts
+                .iter_mut()
+                .chain(&mut prepared.retained_attempts)
+            {
+                stored.use_copy(consumer).await;
+            }
+        }
         self.has_begun &= publisher.is_resumed();
         let (is_beginning, will) = (options.retained && !self.has_begun, availability(options));
         let subscribing = async {
@@ -377,12 +387,9 @@ impl<'a> Inbox<'a> {
             if !is_beginning {
                 return Ok(None);
             }
-            let (reading, kv) = (
-                consumer.read_retained(prepared.retained_connection),
-                out.kv(),
-            );
+            let reading = consumer.read_retained(prepared.retained_connection);
             let (retained, saved) = match &mut prepared.retained_attempts {
-                Some(pass) => tokio::join!(reading, pass.save(&kv)),
+                Some(pass) => tokio::join!(reading, pass.save(&out)),
                 None => (reading.await, Ok(())),
             };
             saved.and(retained.map(Some).ok_or(MessagingError::Interrupted.into()))

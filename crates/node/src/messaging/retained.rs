@@ -95,8 +95,19 @@ impl Consumer {
         let (mut until, mut is_unsubscribing) = (Instant::now() + END_PAUSE, false);
         while bytes <= BUFFER_BYTES {
             // The answer to an UNSUBSCRIBE follows all that is on its way, also if the link stalls.
-            let is_complete = is_unsubscribing && publisher.is_flushed();
-            match timeout_at(until, events.next()).await {
+            let event = match is_unsubscribing && publisher.is_flushed() {
+                true => match events.try_next() {
+                    // A broken connection also leaves nothing to flush.
+                    None if publisher.epoch().is_none() => return None,
+                    None => break,
+                    event => Ok(event),
+                },
+                false => tokio::select! {
+                    event = timeout_at(until, events.next()) => event,
+                    () = publisher.flushed(), if is_unsubscribing => continue,
+                },
+            };
+            match event {
                 Ok(None | Some(Event::Disconnected { .. })) => return None,
                 Ok(Some(Event::Subscribed { .. } | Event::SubscribeRefused { .. })) => answers += 1,
                 Ok(Some(Event::Message(it))) if it.retained && !self.is_own_traffic(&it.topic) => {
@@ -104,7 +115,6 @@ impl Consumer {
                     messages.push(Message::new(it));
                 }
                 Ok(_) => continue,
-                Err(_) if is_complete => break,
                 Err(_) if answers >= self.filters.len() && !is_unsubscribing => {
                     publisher.unsubscribe(self.filters.iter().map(String::as_str));
                     is_unsubscribing = true;

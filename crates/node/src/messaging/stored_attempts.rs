@@ -3,18 +3,25 @@
 //! Retained messages have a key of their own, because each leader handles them before the session's messages. The broker
 //! does not mark them as redelivered. Instead their key exists from the start of a *pass* over them until its end, and a
 //! leader that finds it records each call.
+//!
+//! A lone node without a lasting disk forgets its keys in each crash. It therefore also retains a copy at the broker.
 
 use replica::consumer::{Attempt, Attempts};
 use replica::{Action, KeyRange, Transaction};
 use serde::{Deserialize, Serialize};
 
-use super::Message;
 use super::consumer::Consumer;
+use super::exact::settled;
+use super::{Message, Output, PublishOptions};
 use crate::error::Result;
 use crate::state::kv::Kv;
 
 const KEY: &str = "attempt";
 const PASS_KEY: &str = "retained";
+
+/// The ends of the topics of their copies.
+pub(super) const COPY: &str = "-attempt";
+pub(super) const PASS_COPY: &str = "-retained";
 
 #[derive(Clone)]
 pub(super) struct StoredAttempts {
@@ -23,6 +30,8 @@ pub(super) struct StoredAttempts {
     pass: Option<Pass>,
     key: String,
     stored: Option<Vec<u8>>,
+    /// The topic of the broker's copy and its contents, if one is kept.
+    copy: Option<(String, Vec<u8>)>,
 }
 
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -37,33 +46,48 @@ struct Pass {
 impl StoredAttempts {
     /// Reads the record of the session's messages.
     pub(super) async fn load(consumer: &Consumer, kv: &Kv) -> Result<StoredAttempts> {
-        let mut loaded = StoredAttempts::read(consumer.subkey(KEY), kv).await?;
-        loaded.attempts = Attempts::resume(loaded.parse());
-        Ok(loaded)
+        StoredAttempts::read(consumer.subkey(KEY), None, kv).await
     }
 
     /// Reads the record of the retained messages. Saving it begins a pass.
     pub(super) async fn load_pass(consumer: &Consumer, kv: &Kv) -> Result<StoredAttempts> {
-        let mut loaded = StoredAttempts::read(consumer.subkey(PASS_KEY), kv).await?;
-        let pass = Pass {
-            is_repeat: loaded.stored.is_some(),
-            ..loaded.parse().unwrap_or_default()
+        StoredAttempts::read(consumer.subkey(PASS_KEY), Some(Pass::default()), kv).await
+    }
+
+    async fn read(key: String, pass: Option<Pass>, kv: &Kv) -> Result<StoredAttempts> {
+        let mut loaded = StoredAttempts {
+            attempts: Attempts::default(),
+            pass,
+            stored: kv.get(key.clone()).await?.map(|it| it.value.into()),
+            key,
+            copy: None,
         };
-        (loaded.attempts, loaded.pass) = (Attempts::resume(pass.attempt.clone()), Some(pass));
+        if let Some(record) = loaded.stored.clone() {
+            loaded.resume(&record);
+        }
         Ok(loaded)
     }
 
-    async fn read(key: String, kv: &Kv) -> Result<StoredAttempts> {
-        Ok(StoredAttempts {
-            attempts: Attempts::default(),
-            pass: None,
-            stored: kv.get(key.clone()).await?.map(|it| it.value.into()),
-            key,
-        })
+    fn resume(&mut self, record: &[u8]) {
+        self.attempts = Attempts::resume(match &mut self.pass {
+            Some(pass) => {
+                *pass = serde_json::from_slice(record).unwrap_or_default();
+                pass.is_repeat = true;
+                pass.attempt.clone()
+            }
+            None => serde_json::from_slice(record).ok(),
+        });
     }
 
-    fn parse<T: for<'a> Deserialize<'a>>(&self) -> Option<T> {
-        serde_json::from_slice(self.stored.as_ref()?).ok()
+    /// Continues from the broker's copy and keeps it up to date, unless the broker forbids its topic.
+    pub(super) async fn use_copy(&mut self, consumer: &Consumer) {
+        let topic = consumer.topic(self.pass.as_ref().map_or(COPY, |_| PASS_COPY));
+        if let Some(record) = consumer.swap_retained(topic.clone(), None).await {
+            if self.stored.is_none() && !record.is_empty() {
+                self.resume(record.as_bytes());
+            }
+            self.copy = Some((topic, record.into_bytes()));
+        }
     }
 
     /// Leaves out the retained messages that this pass has given up, and begins with the recorded one.
@@ -113,9 +137,16 @@ impl StoredAttempts {
     }
 
     /// Stores the record if it has changed. After an error the connection ends, and the next one reads it again.
-    pub(super) async fn save(&mut self, kv: &Kv) -> Result<()> {
+    pub(super) async fn save(&mut self, out: &Output) -> Result<()> {
         if let Some(action) = self.take_change() {
-            Box::pin(kv.transact(Transaction::of([action]))).await?;
+            Box::pin(out.kv().transact(Transaction::of([action]))).await?;
+        }
+        let record = self.stored.as_deref().unwrap_or_default();
+        if let Some((topic, copy)) = self.copy.as_mut().filter(|(_, it)| it != record) {
+            *copy = record.to_vec();
+            let retain = PublishOptions::default().retain(true);
+            Box::pin(out.publish_with(&**topic, record, retain)).await?;
+            settled(out).await?;
         }
         Ok(())
     }

@@ -25,8 +25,11 @@ impl Waiting {
         self.lifetime().is_some_and(|it| now - self.arrived >= it)
     }
 
-    /// How much longer this message may wait for its batch to fill.
+    /// How much longer this message may wait for its batch to fill. A redelivered one has waited before.
     pub(super) fn patience(&self, batch_wait: Duration, now: Instant) -> Duration {
+        if self.message.redelivered {
+            return Duration::ZERO;
+        }
         let limit = self
             .lifetime()
             .map_or(batch_wait, |it| batch_wait.min(it / 2));

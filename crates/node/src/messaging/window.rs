@@ -142,7 +142,7 @@ impl Window {
             stored.arrange(&mut messages);
             if messages.is_empty() {
                 stored.end_pass();
-                stored.save(&self.out.kv()).await?;
+                stored.save(&self.out).await?;
             }
         }
         (self.retained, self.retained_attempts) = (messages.len(), attempts);
@@ -458,11 +458,14 @@ impl Window {
     }
 
     async fn save_attempts(&mut self) -> Result<()> {
-        if let Some(action) = self.stored_attempts().and_then(StoredAttempts::take_change) {
-            let transaction = Transaction::of([action]);
-            Box::pin(self.out.kv().transact(transaction)).await?;
+        let stored = match self.retained {
+            0 => &mut self.attempts,
+            _ => &mut self.retained_attempts,
+        };
+        match stored {
+            Some(stored) => stored.save(&self.out).await,
+            None => Ok(()),
         }
-        Ok(())
     }
 
     /// Ends the attempts at the oldest messages. [`remove`](Self::remove) follows.
