@@ -39,7 +39,8 @@ impl Court<'_> {
     }
 
     fn delay(&self, gap: &Range<u64>) -> Option<Delay> {
-        let begun = gap.end.min(gap.start + IN_TRANSIT);
+        let batch_wait = self.plan.consumer().map_or(0, |it| it.batch_wait);
+        let begun = gap.end.min(gap.start + IN_TRANSIT + batch_wait);
         let span = self.spans.iter().rfind(|it| it.start < begun)?;
         match span.phase {
             Phase::Stop => None,
