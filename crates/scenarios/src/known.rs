@@ -31,6 +31,10 @@ pub(crate) struct List(pub(crate) BTreeMap<String, Known>);
 impl List {
     pub(crate) fn read(folder: &Path) -> io::Result<List> {
         let mut list = BTreeMap::new();
+        // Git keeps no empty folder.
+        if !folder.exists() {
+            return Ok(List(list));
+        }
         for entry in std::fs::read_dir(folder)? {
             let path = entry?.path();
             if let Some(name) = path.file_name().and_then(|it| it.to_str())
