@@ -366,6 +366,16 @@ impl Consumer {
         self.node.wake();
     }
 
+    /// Backs off in case the handler fails only on this machine, unless no other node could try.
+    pub(super) fn let_another_try(&self, why: &str) {
+        if self.node.presence_manager().active_nodes_count() > 1 {
+            self.warn(&format!(
+                "{why}; the fault may be in this node, so it lets another try"
+            ));
+            self.back_off();
+        }
+    }
+
     /// The same on all nodes, and in all releases. The checksum tells clusters apart.
     pub(super) fn client_id(&self) -> String {
         let path = format!("{}/{}", self.node.topic_root(), self.name);

@@ -144,7 +144,8 @@ impl Running<'_> {
             1 => String::new(),
             count => format!("a batch of {count} that begins with "),
         };
-        self.consumer.warn(&format!("the handler failed on {batch}the message on {topic:?} ({} bytes, starting with {start:?}): {error}", payload.len()));
+        let unit = if payload.len() == 1 { "byte" } else { "bytes" };
+        self.consumer.warn(&format!("the handler failed on {batch}the message on {topic:?} ({} {unit}, starting with {start:?}): {error}", payload.len()));
     }
 }
 

@@ -31,14 +31,15 @@ use super::time_slice::TimeSlice;
 use super::traits::BrokerTraits;
 use super::window::Window;
 use super::{
-    BUFFER_BYTES, ConsumeOptions, LastWill, Message, MessagingError, Output, PublishOptions,
+    BUFFER_BYTES, ConsumeOptions, LastWill, MAX_INCOMING, Message, MessagingError, Output,
+    PublishOptions,
 };
 use crate::boxed::{Boxed, boxed};
 use crate::clock;
 use crate::error::{Error, Result};
 use crate::handle::leadership::{FINISH_TIMEOUT, Leadership};
 
-const PERSISTENCE: Persistence = Persistence::new(Duration::from_secs(7 * 24 * 3600), 16 << 20);
+const PERSISTENCE: Persistence = Persistence::new(Duration::from_secs(7 * 24 * 3600), MAX_INCOMING);
 
 /// How many publishes a handler may be ahead of the connection.
 const MAX_QUEUED: usize = 64;
@@ -209,7 +210,7 @@ impl<'a> Inbox<'a> {
                     size,
                     packet_id,
                 } if out.is_active() => {
-                    let max = PERSISTENCE.max_incoming >> 20;
+                    let max = MAX_INCOMING >> 20;
                     self.consumer.warn(&format!(
                         "skipped a message of {size} bytes on {topic:?}: the limit is {max} MiB"
                     ));

@@ -212,7 +212,7 @@ impl<'a> LossWatch<'a> {
         if self.unlogged > 0 && is_due(self.warn_at) {
             self.warn_at = clock::now() + WARNING_GAP;
             self.consumer.warn(&format!(
-                "{} messages were lost ({} in all): the broker dropped them because its queue was full, or they expired there; \
+                "messages were lost ({} now, {} in all): the broker dropped them because its queue was full, or they expired there; \
                  raise Mosquitto's max_queued_messages and max_queued_bytes, or make the handler faster",
                 std::mem::take(&mut self.unlogged),
                 self.losses.total

@@ -118,3 +118,6 @@ pub use self::will::LastWill;
 
 /// How many bytes of messages may wait for one subscription or consumer.
 const BUFFER_BYTES: usize = 32 << 20;
+
+/// The largest packet that a consumer takes.
+const MAX_INCOMING: usize = 16 << 20;

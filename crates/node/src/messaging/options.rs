@@ -96,8 +96,10 @@ impl ConsumeOptions {
     /// halves, and only a call with one message is an attempt. The first crash or refused publish may go uncounted. A
     /// process that keeps crashing for another reason can turn good messages into dead letters.
     ///
-    /// After two dead letters in a row, or 8 s of attempts at one message, another node gets the lead if it has not
-    /// failed lately. The consumer still fails if the broker forbids its connection, a filter or the dead-letter topic.
+    /// After two dead letters in a row, or 8 s of attempts at one message, the fault may be in this node. If another is
+    /// online, this one [backs off](crate::RaftNode::try_lead), and the verdict is not ok meanwhile.
+    ///
+    /// The consumer still fails if the broker forbids its connection, a filter or the dead-letter topic.
     ///
     /// The dead letter is a JSON object:
     ///
@@ -107,7 +109,7 @@ impl ConsumeOptions {
     /// | `properties` | Those of `response_topic`, `correlation_data_base64`, `content_type`, `expiry_seconds` and `user_properties` that it has. |
     /// | `cause` | The last error in the format `{:#}`, in which `anyhow` and `eyre` show the whole chain of causes. |
     /// | `attempts`, `consumer`, `node` | How often the message was tried, and who gave it up. |
-    /// | `shortened`, `payload_bytes` | `true` and the payload's full size, if the letter was cut to fit the broker's limit. |
+    /// | `shortened`, `payload_bytes` | `true` and the payload's full size, if the letter was cut to fit the broker's limit, or a consumer's of 16 MiB. |
     /// | `generation` | 2 if the message was itself a dead letter. If such a letter fails in turn, it is dropped and counts as lost. |
     ///
     /// With MQTT 3.1.1, Mosquitto drops a letter above its `message_size_limit` without telling. Use `max_packet_size` there.

@@ -23,7 +23,7 @@ use super::exact::{Exact, settled};
 use super::loss_watch::LossWatch;
 use super::stored_attempts::StoredAttempts;
 use super::waiting::Waiting;
-use super::{BUFFER_BYTES, Message, Output};
+use super::{BUFFER_BYTES, MAX_INCOMING, Message, Output};
 use crate::clock;
 use crate::error::Result;
 use crate::handle::builder::STALL_TIMEOUT;
@@ -254,12 +254,11 @@ impl Window {
         let now = clock::now();
         let (since, has_backed_off) = self.first_attempt.get_or_insert((now, false));
         consumer.set_step(Step::Handling(*since));
-        // Another node may do better with the remaining attempts.
         if now.since(*since) >= STALL_TIMEOUT
             && self.attempts.is_some()
             && !std::mem::replace(has_backed_off, true)
         {
-            consumer.back_off();
+            consumer.let_another_try("the handler keeps failing on one message");
         }
     }
 
@@ -286,11 +285,9 @@ impl Window {
             consumer: &consumer.name,
             node: consumer.node.name(),
         };
-        // Encoding can triple a topic.
-        let room = out
-            .publisher()
-            .max_packet()
-            .saturating_sub(3 * topic.len() + PACKET_OVERHEAD);
+        // A consumer must be able to collect the letter. Encoding can triple a topic.
+        let max_packet = out.publisher().max_packet().min(MAX_INCOMING);
+        let room = max_packet.saturating_sub(3 * topic.len() + PACKET_OVERHEAD);
         let room = consumer.limits().letter.map_or(room, |it| it.min(room));
         let (count, cause) = (attempt.count, letter.cause());
         let what = format!(
@@ -323,9 +320,8 @@ impl Window {
         }
         self.given_up += 1;
         consumer.set_step(Step::Waiting);
-        // The fault may be in this machine rather than in the messages.
         if self.given_up > 1 {
-            consumer.back_off();
+            consumer.let_another_try("it has given up several messages in a row");
         }
         // Bad messages often come together, and each would cost a search through a full batch.
         consumer.limits().batch.halve(1);

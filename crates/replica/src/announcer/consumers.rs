@@ -116,7 +116,10 @@ fn consumer(cx: &Context, work: &WorkSummary, name: &str) -> ConsumerStatus {
     if let Some((since, cause)) = progress.wait.filter(|_| state == "waiting") {
         let cause =
             cause[..cause.floor_char_boundary(MAX_CAUSE_BYTES)].replace(char::is_control, " ");
-        suffix = format!(" ({cause})");
+        // A shorter wait is no problem, so the problem is another one.
+        if cx.now.since(since) >= LONG_WAIT {
+            suffix = format!(" ({cause})");
+        }
         status.wait_ms = Some(cx.now.since(since).as_millis() as u64);
         status.wait_cause = Some(cause);
     }
@@ -176,8 +179,8 @@ fn judge_consumer(
         ),
         Some((it, _)) if cx.now < it.loss_shown_until => (
             active,
-            "has lost messages in the last ten minutes",
-            "the leaders' logs name the cause, which is usually a full queue (Mosquitto: raise max_queued_messages)",
+            "has lost messages in the last ten minutes, or they have expired at the broker",
+            "the leaders' logs name the cause. For messages without an expiry, it is usually a full queue (Mosquitto: raise max_queued_messages)",
         ),
         Some((it, _)) if cx.now < it.doubted_until => (
             active,

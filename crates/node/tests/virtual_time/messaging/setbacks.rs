@@ -253,6 +253,82 @@ async fn a_dead_letter_has_the_properties_and_is_counted_across_restarts() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn failures_in_a_row_do_not_change_the_verdict_of_a_lone_node() {
+    // Seven attempts take longer than the stall timeout.
+    for attempts in [1, 7] {
+        let (_cluster, node) = lone().await;
+        let options = ConsumeOptions::default().batch(1);
+        count(node.clone(), options.dead_letter("out", attempts));
+        until_subscribed(&node, &["in"]).await;
+        for letters in 1..=3 {
+            node.messaging().publish("in", "poison").await.unwrap();
+            health_when(&node, |it| it.consumers[0].dead_letters == letters).await;
+        }
+        sleep(SECOND).await;
+        let health = node.health().await.unwrap();
+        assert!(health.is_ok(), "{health:?}");
+        assert!(!has_warned(&node, "lately"));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn another_node_tries_after_two_dead_letters_in_a_row() {
+    let cluster = cluster(&["a", "b"], Version::V5).await;
+    let (first, second) = (cluster.leader().await, follower(&cluster).await);
+    let options = ConsumeOptions::default().batch(1).dead_letter("out", 1);
+    start(&first, options.clone(), |_, _| async {
+        Err(Error::Refused("the disk is full".to_owned()))
+    })
+    .await;
+    let mut batches = start(&second, options, |_, _| async { Ok(()) }).await;
+    send(&first.messaging(), 0..2).await;
+    drop(within(SOON, second.leadership()).await);
+    assert!(has_warned(
+        &first,
+        "in a row; the fault may be in this node"
+    ));
+    assert!(has_warned(&first, "(1 byte, "));
+    send(&first.messaging(), 0..1).await;
+    expect_numbers(&mut batches, 1).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_consumer_can_collect_a_dead_letter_that_escaping_has_enlarged() {
+    let (cluster, node) = lone().await;
+    let mut letters = start(&node, ConsumeOptions::default(), |_, _| async { Ok(()) }).await;
+    let (consumer, options) = (node.clone(), ConsumeOptions::default().dead_letter("in", 1));
+    tokio::spawn(async move {
+        let handler = async |_, _| Err(Error::Refused("cannot parse".to_owned()));
+        consumer
+            .consume_with("parser", ["raw"], options, handler)
+            .await
+    });
+    cluster.wait_for_consumer("parser").await;
+    let payload = vec![0; 3_000_000];
+    node.messaging().publish("raw", payload).await.unwrap();
+    let batch = within(SOON, letters.recv()).await.unwrap();
+    let letter: Value = serde_json::from_slice(&batch[0].payload).unwrap();
+    assert_eq!(letter["shortened"], true);
+    assert_eq!(letter["payload_bytes"], 3_000_000);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_loss_may_be_an_expiry_and_is_not_blamed_on_a_wait() {
+    let (_cluster, node) = lone().await;
+    start(&node, ConsumeOptions::default(), |_, out| async move {
+        Err(out.not_now("the database is down"))
+    })
+    .await;
+    let client = node.messaging();
+    client.publish("in", vec![0; 17 << 20]).await.unwrap();
+    send(&client, 0..1).await;
+    let health = health_when(&node, |it| it.consumers[0].state == "waiting").await;
+    let verdict = health.verdict.to_string();
+    verdict.assert_contains("lost messages in the last ten minutes, or they have expired");
+    assert!(!verdict.contains("database"), "{verdict}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn two_consumers_do_not_pass_a_dead_letter_back_and_forth() {
     let (_cluster, node) = lone().await;
     for name in ["one", "two"] {
