@@ -1,7 +1,9 @@
 //! The retained JSON message on the topic `leader`.
 //!
 //! It names the leader to other MQTT clients, tells empty nodes which members store keys, and records how far terms and
-//! fencing tokens have come. Any MQTT client may write the topic. Only [`Signed`] needs the cluster key.
+//! fencing tokens have come. Any MQTT client may write the topic. Only [`Signed`] and the lease need the cluster key.
+
+use std::time::Duration;
 
 use raft::Term;
 use serde_json::Value;
@@ -38,8 +40,10 @@ pub struct LeaderRecord {
     pub alone: Option<u64>,
     /// Tags of the services' copies that have not changed since then.
     pub unchanged: Vec<String>,
-    /// With `elect`: the longest lease that a node may still hold, if that exceeds the default.
+    /// With `elect`: the longest lease that a node may still hold.
     pub longest_lease_ms: Option<u64>,
+    /// The signature of that, `term` and `token`. Older releases would not accept a `tag` that covers more fields.
+    pub lease_tag: Option<String>,
     /// The signature of `term` and `revision`. [`LeaderRecord::encode`] computes its own.
     pub tag: Option<String>,
 }
@@ -83,6 +87,7 @@ impl LeaderRecord {
             alone: json["alone"].as_u64(),
             unchanged: list("unchanged").filter_map(text).collect(),
             longest_lease_ms: json["longest_lease_ms"].as_u64(),
+            lease_tag: text(&json["lease_tag"]),
             tag: text(&json["tag"]),
         })
     }
@@ -111,6 +116,7 @@ impl LeaderRecord {
         }
         if let Some(millis) = self.longest_lease_ms {
             json["longest_lease_ms"] = millis.into();
+            json["lease_tag"] = ring.tag(&self.lease_bytes(topic)).into();
         }
         json.to_string().into_bytes()
     }
@@ -120,6 +126,20 @@ impl LeaderRecord {
         let tag = self.tag.as_ref()?;
         self.to_sign()
             .filter(|it| ring.verify(&it.bytes(topic), tag))
+    }
+
+    /// Returns the longest lease, if one of these cluster keys has signed it together with the term and the token.
+    pub fn verified_lease(&self, ring: &KeyRing, topic: &str) -> Option<Duration> {
+        let millis = self.longest_lease_ms?;
+        ring.verify(&self.lease_bytes(topic), self.lease_tag.as_ref()?)
+            .then(|| Duration::from_millis(millis))
+    }
+
+    fn lease_bytes(&self, topic: &str) -> Vec<u8> {
+        let number = |it: Option<u64>| it.map(|it| it.to_string()).unwrap_or_default();
+        let [lease, term, token] =
+            [self.longest_lease_ms, self.term.map(|it| it.0), self.token].map(number);
+        format!("lease\n{topic}\n{lease}\n{term}\n{token}").into_bytes()
     }
 
     /// Whether the record is about this cluster, if it says.
@@ -151,6 +171,31 @@ mod tests {
                 LeaderRecord::parse(unreadable.as_bytes()),
                 Some(LeaderRecord::default())
             );
+        }
+    }
+
+    #[test]
+    fn a_lease_counts_only_with_the_term_and_the_token_that_were_signed() {
+        let ring = KeyRing::of(crate::channel::keys::ClusterKey::from_bytes([7; 32]));
+        let waiting = LeaderRecord {
+            term: Some(Term(2)),
+            longest_lease_ms: Some(18_000),
+            ..LeaderRecord::default()
+        };
+        let read = LeaderRecord::parse(&waiting.encode(&ring, "t")).unwrap();
+        assert_eq!(
+            read.verified_lease(&ring, "t"),
+            Some(Duration::from_secs(18))
+        );
+        let changes: [fn(&mut LeaderRecord); 3] = [
+            |it| it.longest_lease_ms = Some(600_000),
+            |it| it.term = Some(Term(3)),
+            |it| it.token = Some(1),
+        ];
+        for change in changes {
+            let mut forged = read.clone();
+            change(&mut forged);
+            assert_eq!(forged.verified_lease(&ring, "t"), None);
         }
     }
 

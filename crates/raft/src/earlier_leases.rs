@@ -53,7 +53,7 @@ impl EarlierLeases {
 }
 
 impl Raft {
-    /// Returns the last epoch in which this node was exclusive. Every lease up to that epoch is over once this process
+    /// Returns the last epoch that this node has led after its wait for earlier leases. Every lease up to that epoch is over once this process
     /// has ended.
     pub fn last_exclusive_epoch(&self) -> Option<LeaseEpoch> {
         match &self.state {

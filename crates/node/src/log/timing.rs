@@ -59,8 +59,8 @@ pub(super) fn shorter_failover(node: &str) -> String {
 
 pub(super) fn longer_lease(lease: Duration) -> String {
     format!(
-        "another node has or had a longer failover time than this one, with a lease of up to {} ms. This node waits that \
-         long before it leads a new cluster. If that is no rollout, set the same --failover on all nodes",
+        "another node has or had a longer failover time than this one, with a lease of up to {} ms. After it has connected, \
+         this node listens for that long before it leads. Unless this is a rollout, set the same --failover on all nodes",
         lease.as_millis()
     )
 }

@@ -19,7 +19,7 @@ const PREFIX: &str = ".mqraft-resume-";
 /// Every value is padded to this length, so that one write replaces it.
 const SIZE: usize = 64;
 
-/// No lease is longer, so an older file that no process has open is of no use.
+/// No right to lead lasts longer, so an older file that no process has open is of no use.
 const USELESS_AFTER: Duration = Duration::from_secs(600);
 
 pub(crate) struct ResumeFile {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use protocol::channel::endpoint::Publish;
 use protocol::leader_record::LeaderRecord;
 use protocol::name::Metric;
-use raft::{LeadershipToken, Lease, Raft, Settings, Term, Time};
+use raft::{LeadershipToken, Lease, Raft, Term, Time};
 
 use crate::announcer::Announcer;
 use crate::context::Context;
@@ -146,8 +146,11 @@ impl Announcer {
             },
             alone: hint.alone,
             unchanged: hint.unchanged.clone(),
-            longest_lease_ms: (hint.longest_lease > Settings::LONG_LEASE)
+            longest_lease_ms: cx
+                .mode
+                .is_elect()
                 .then(|| hint.longest_lease.as_millis() as u64),
+            lease_tag: None,
             tag: None,
         };
         self.hint.published = Some(hint);

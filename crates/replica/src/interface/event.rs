@@ -93,7 +93,7 @@ pub enum Event {
         /// The intended successor.
         to: String,
     },
-    /// Leadership is being transferred, and the lease is withdrawn. Stop all work that depends on it, then send
+    /// The lead is being transferred or was lost, and the lease is withdrawn. Stop all work that depends on it, then send
     /// [`Input::Relinquished`](crate::Input::Relinquished).
     Relinquish,
     /// This node, the leader, has proposed another lease.

@@ -1,7 +1,5 @@
 //! Collects what `announcer` publishes, and passes the leader's hint on to the parts that read it.
 
-use std::time::Duration;
-
 use protocol::leader_record::{LeaderRecord, Signed};
 use raft::{Role, Term};
 
@@ -65,14 +63,16 @@ impl Replica {
         if let Some(pair) = &mut self.pair {
             pair.on_leader_hint(record.as_ref(), signed.is_some());
         }
-        if let Some(record) = &record {
-            let lease = Duration::from_millis(record.longest_lease_ms.unwrap_or_default());
+        if let Some(record) = &record
+            && let Some(lease) = record.verified_lease(&self.cx.endpoint.ring, topic)
+        {
             self.await_longer_lease(lease);
-            // A retained record may be older than what a peer or the disk has shown.
-            if record.token.is_some() && signed.is_some() && !retained {
+            // A retained or replayed record may be older than what a peer or the disk has shown.
+            if record.token.is_some() && !retained && record.term >= Some(self.cx.term()) {
                 self.split_brain.on_exclusive_lease(lease);
             }
-        } else {
+        }
+        if record.is_none() {
             // The operator has given up the nodes that are offline.
             self.cx
                 .lobby

@@ -13,7 +13,7 @@
 //! | The node has found its name free, and has not stopped. | Two processes with one name. | `identity/name_probe.rs` | none |
 //! | It has no unresolved conflict with another process that has its node id. | A copied data directory. | `duplicates.rs` | none |
 //! | Every other cluster that it hears has yielded, and no operator has to choose between them. Its term is above theirs, and above the one that the broker retains. | Clusters that were created apart, and a restored disk image. | `split_brain/handshake.rs` | `Meeting.tla`, `Images.tla` |
-//! | With `elect`, it has listened for the longest lease or was handed the lead, and a recent heartbeat has passed the broker. | A new cluster beside a leader that is cut off. | `split_brain/contact.rs` | none |
+//! | With `elect`, it has listened for the longest lease, was handed the lead or has inherited the right to it, and a recent heartbeat has passed the broker. | A new cluster beside a leader that is cut off. | `split_brain/contact.rs` | `Contact.tla` |
 //! | With `replicas`, a majority of the processes backs it. | A partitioned broker. | `backing` | `Backing.tla` |
 //! | With `--take-over-after`, a sole voter has a permit that outlasts the lease. | A peer that has taken over. | `pair/silence.rs` | `TakeOver.tla` |
 //! | Without a session, it keeps only the lease that it had when the session ended. | A sole voter that renews its lease while it is cut off. | this file | none |

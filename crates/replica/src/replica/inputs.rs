@@ -452,7 +452,7 @@ impl Replica {
             (Body::StaleRead(read), _) => self.answer_stale_read(&from, read, lobby),
             (Body::Status(status, pair, direct_peers, report, consumers), _) => {
                 if status.is_leader && !lobby {
-                    self.split_brain.on_exclusive_leader(key);
+                    self.split_brain.on_exclusive_leader(key, self.cx.now);
                 }
                 let facts = NodeFacts {
                     status,

@@ -126,7 +126,8 @@ impl Replica {
             && request.clock <= self.cx.now
             && self.cx.leader().as_ref() == Some(from)
         {
-            self.split_brain.on_lease_released(request.clock);
+            self.split_brain
+                .on_lease_released(request.clock, self.cx.now);
         }
         self.with_split_brain(|split, node, _| split.on_consensus(node, from, process, message));
         // The question is about the log as consensus has left it.

@@ -56,6 +56,9 @@ pub(super) struct Contact {
     confirmed: Option<Time>,
     /// That heartbeat is a predecessor's. It gives the right to continue, but no lease.
     is_inherited: bool,
+    /// This node has taken over without an election, and has yet to acquire the right. Other leaders of its cluster
+    /// may belong to the history that it has left.
+    is_taking_over: bool,
     /// Another cluster was met, and has not given way to this node.
     is_opposed: bool,
     probed_at: Time,
@@ -164,15 +167,18 @@ impl Contact {
             self.confirmed = self.confirmed.max(passed);
             self.is_inherited &= !(is_recorded && passed.is_some());
         }
+        self.is_taking_over &= node.votes_alone();
         if node.leads() && self.lease_start().is_some() {
-            self.awaited_lease = self.longest_lease;
+            (self.awaited_lease, self.is_taking_over) = (self.longest_lease, false);
         }
     }
 
     /// Whether this node had listened for X at the time `at`, and has heard no other leader since it began.
     fn has_heard_nobody(&self, node: &Situation<'_>, at: Time) -> bool {
-        let since = self.session.quiet_since.max(self.session.other_leader_at);
-        since.is_none_or(|since| at >= since + self.listening_time(node))
+        // A leader that does not follow these rules may hold the whole lease of the log.
+        let wait = self.listening_time(node).max(settings(node).lease_wait());
+        let leader_ends_at = self.session.other_leader_at.map(|heard_at| heard_at + wait);
+        self.listens_until(node).max(leader_ends_at) <= Some(at)
     }
 
     fn listening_time(&self, node: &Situation<'_>) -> Duration {
@@ -316,17 +322,19 @@ impl SplitBrain {
     }
 
     /// A leader of this cluster has released its lease, after it received a message that this node sent at `since`.
-    pub(crate) fn on_lease_released(&mut self, since: Time) {
+    pub(crate) fn on_lease_released(&mut self, since: Time, now: Time) {
+        self.on_other_leader(now);
         if let Some(Contact { session, .. }) = &mut self.contact {
             session.quiet_since.take_if(|at| *at <= since);
         }
     }
 
     /// A node says that it is the exclusive leader.
-    pub(crate) fn on_exclusive_leader(&mut self, leader: NodeKey) {
+    pub(crate) fn on_exclusive_leader(&mut self, leader: NodeKey, now: Time) {
         if let Some(Contact { session, .. }) = &mut self.contact
             && let Some((_, since)) = session.asked.filter(|(asked, _)| *asked == leader)
         {
+            session.other_leader_at = Some(now);
             session.quiet_since.take_if(|at| *at <= since);
         }
     }
@@ -365,6 +373,18 @@ impl SplitBrain {
     pub(crate) fn on_other_leader(&mut self, now: Time) {
         if let Some(contact) = &mut self.contact {
             contact.session.other_leader_at = Some(now);
+            if contact.is_taking_over {
+                contact.give_way(now);
+            }
+        }
+    }
+
+    /// A take-over starts another history. The last leader may restart with its right, so it counts as another cluster's.
+    pub(super) fn leave_history(&mut self) {
+        if let Some(contact) = &mut self.contact {
+            let session = &mut contact.session;
+            session.quiet_since = session.quiet_since.max(session.other_leader_at);
+            (contact.confirmed, contact.is_taking_over) = (None, true);
         }
     }
 

@@ -90,6 +90,7 @@ impl SplitBrain {
 
     /// This node takes over. Puts all later tokens far above those that are known, and returns their floor.
     pub(crate) fn on_take_over(&mut self, node: &Situation<'_>) -> u64 {
+        self.leave_history();
         // The other history is to learn of the choice at once.
         self.others.on_reconnected(node.now);
         let by_clock = node

@@ -28,7 +28,7 @@ const RECONNECT_TIME: Duration = Duration::from_secs(5);
 /// How long a majority has to restart, if the new cluster would have to wait for the longest lease.
 const RESTART_TIME: Duration = Duration::from_millis(1_880);
 
-/// The least time that it has.
+/// How long a majority has to restart otherwise, and how long wills may precede the end of a broker that shuts down.
 const SHORT_WAIT: Duration = Duration::from_secs(1);
 
 /// These times on a slow link or disk, in commits.

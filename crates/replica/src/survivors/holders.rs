@@ -178,7 +178,7 @@ impl Survivors {
         let is_replaced = |name: &Name| {
             let is_ours = |key| cx.is_member(key);
             (*name == cx.endpoint.name || cx.presence.get(name).is_some_and(|it| is_ours(it.key)))
-                && self.is_ephemeral(cx, name.as_str()) == Some(true)
+                && cx.storage == Storage::Ephemeral
         };
         let mut holders = cx.lobby.evidence.holders().chain([leader]);
         holders.all(|it| is_replaced(it) || self.is_gone_for_good(cx, census, it))

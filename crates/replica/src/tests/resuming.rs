@@ -129,6 +129,23 @@ fn a_notice_keeps_the_old_cluster_from_leading_while_its_sender_reconnects() {
     assert!(fleet.world.now >= until);
 }
 
+#[test]
+fn a_take_over_waits_for_the_right_with_which_the_leader_may_restart() {
+    let mut fleet = settled(3);
+    fleet.put("a", "door").unwrap();
+    fleet.run(1);
+    let (_, until) = crash(&mut fleet, "a").right.unwrap();
+    fleet.world.kill("c");
+    while fleet.leaders().is_empty() {
+        assert!(fleet.world.now < until + 5 * SECOND, "{}", fleet.describe());
+        fleet
+            .world
+            .step(&super::world::name("b"), vec![crate::Input::TakeOver]);
+        fleet.step();
+    }
+    assert!(fleet.world.now >= until);
+}
+
 fn with_failover(config: &mut Config) {
     let failover = Failover::new(30 * SECOND).unwrap();
     (config.failover, config.raft) = (Some(failover), failover.options());
