@@ -26,6 +26,8 @@ pub(super) struct Claims {
     won: BTreeMap<Term, Won>,
     /// Terms that their winner left in the step in which it won them.
     left_at_once: BTreeMap<Term, Won>,
+    /// Until when, in true time, each epoch was last promised. Its holder may have died or stepped down earlier.
+    promised: BTreeMap<LeaseEpoch, Micros>,
 }
 
 /// What a node says when it calls itself the only leader, now or later: all by its own clock.
@@ -34,6 +36,8 @@ pub(crate) struct Promise {
     pub(super) key: NodeKey,
     pub(super) epoch: LeaseEpoch,
     pub(super) from: Time,
+    /// The same promise in true time.
+    pub(super) span: (Micros, Micros),
     /// How far ahead of its clock it promises.
     pub(super) ahead: Duration,
     /// The least lease that may be in force.
@@ -50,6 +54,7 @@ pub(crate) struct Won {
     pub(super) key: NodeKey,
     /// By its own clock.
     pub(super) at: Time,
+    pub(super) true_at: Micros,
     /// How long any older lease may last, as its clock measures it.
     pub(super) wait: Duration,
     /// The newest lease epoch in its log, before its own.
@@ -57,11 +62,17 @@ pub(crate) struct Won {
 }
 
 impl Won {
-    pub(super) fn by(key: NodeKey, log: &Mirror, commit: Index, at: Time) -> Won {
+    pub(super) fn by(
+        key: NodeKey,
+        log: &Mirror,
+        commit: Index,
+        (at, true_at): (Time, Micros),
+    ) -> Won {
         let waits = log.possible(commit).map(|c| wait(c.settings));
         Won {
             key,
             at,
+            true_at,
             wait: waits.max().unwrap_or_default(),
             epoch: log.epoch(),
         }
@@ -113,10 +124,13 @@ impl Claims {
     }
 
     /// A node says from when on it may be the only leader.
-    pub(super) fn may_be(&self, at: At, promise: &Promise, conduct: &Conduct) {
-        let term = promise.epoch.term;
+    pub(super) fn may_be(&mut self, at: At, promise: &Promise, conduct: &Conduct) {
+        let (term, (from, until)) = (promise.epoch.term, promise.span);
+        if from < until {
+            self.promised.insert(promise.epoch, until);
+        }
         if let Some(won) = self.won.get(&term)
-            && !self.has_waited(term, promise.from, conduct)
+            && !self.has_waited(term, (promise.from, from), conduct)
         {
             let released = conduct.released(promise.key, term);
             at.broken(
@@ -126,20 +140,35 @@ impl Claims {
         }
     }
 
-    /// Whether the winner of `term` knows at this time of its clock that no other node's lease is left.
-    fn has_waited(&self, term: Term, now: Time, conduct: &Conduct) -> bool {
+    /// Whether the winner of `term` may assume that no other node's lease is left, at this time of its clock and in truth.
+    fn has_waited(&self, term: Term, (now, true_now): (Time, Micros), conduct: &Conduct) -> bool {
         let won = &self.won[&term];
         let before = won.epoch.term;
         let has_waited_before = || match self.won.get(&before) {
-            Some(earlier) => earlier.key == won.key && self.has_waited(before, won.at, conduct),
+            Some(earlier) => {
+                earlier.key == won.key && self.has_waited(before, (won.at, won.true_at), conduct)
+            }
             // No time passed in that term, so only a release can have ended the wait.
             None => self.left_at_once.get(&before).is_some_and(|earlier| {
                 earlier.key == won.key && earlier.was_released(before, conduct)
             }),
         };
         now >= won.at + won.wait
+            || self.have_promises_ended(term, true_now, conduct)
             || won.was_released(term, conduct)
             || (before < term && has_waited_before())
+    }
+
+    /// Whether the last lease before `term` has run out, or was released to a leader in between.
+    fn have_promises_ended(&self, term: Term, now: Micros, conduct: &Conduct) -> bool {
+        let first = LeaseEpoch { term, number: 0 };
+        let Some((epoch, until)) = self.promised.range(..first).next_back() else {
+            return true;
+        };
+        let mut since = self
+            .won
+            .range(epoch.term.next()..term.max(epoch.term.next()));
+        now >= *until || since.any(|(term, won)| won.was_released(*term, conduct))
     }
 
     /// A claim came true from its beginning to its end.

@@ -31,6 +31,8 @@ pub(super) struct Conduct {
     pub(super) begun: [u64; 3],
     /// Which nodes the leader of which term asked to take over, with which logs and when by their clocks.
     handed: BTreeMap<(NodeKey, Term), Vec<TimeoutNow>>,
+    /// The epochs that were released to the leader of a term after its election.
+    released_late: BTreeMap<(NodeKey, Term), BTreeSet<LeaseEpoch>>,
     /// Lease epochs that were given up for that.
     released: BTreeSet<LeaseEpoch>,
     /// With which log a node began its newest campaign, and when by its own clock.
@@ -101,11 +103,20 @@ impl Conduct {
         self.handed.entry((to, term)).or_default().push(request);
     }
 
-    /// What was released to a node when it was asked to take over and lead `term`.
+    pub(super) fn releases(&mut self, to: NodeKey, term: Term, epoch: LeaseEpoch) {
+        self.released.insert(epoch);
+        self.released_late
+            .entry((to, term))
+            .or_default()
+            .insert(epoch);
+    }
+
+    /// What was released to a node when it was asked to take over and lead `term`, or since it leads that.
     pub(super) fn released(&self, key: NodeKey, term: Term) -> BTreeSet<LeaseEpoch> {
         let handed = self.handed.get(&(key, Term(term.0 - 1)));
         let released = handed.into_iter().flatten().map(|request| request.released);
-        released.flatten().collect()
+        let late = self.released_late.get(&(key, term)).into_iter().flatten();
+        released.flatten().chain(late.copied()).collect()
     }
 
     /// A node may call itself the only leader, now or later.

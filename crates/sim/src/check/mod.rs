@@ -243,6 +243,12 @@ pub(crate) enum Fact {
         term: Term,
         request: TimeoutNow,
     },
+    /// A former leader releases its epoch to the leader of a term.
+    Releases {
+        to: NodeKey,
+        term: Term,
+        epoch: raft::LeaseEpoch,
+    },
     /// A node begins a campaign.
     Stands { key: NodeKey, stood: Stood },
     /// A node asks whether others would vote for it, in its present term.
@@ -443,6 +449,7 @@ impl Judge {
                 self.handed_at = Some(at.now);
                 self.conduct.hands(to, term, request);
             }
+            Fact::Releases { to, term, epoch } => self.conduct.releases(to, term, epoch),
             Fact::Stands { key, stood } => self.conduct.stands(key, stood),
             Fact::AsksFirst { key, term } => self.conduct.asks_first(key, term),
             Fact::Follows { key, term } => self.conduct.follows(key, term),

@@ -21,7 +21,7 @@ use crate::node::Host;
 use crate::world::World;
 
 /// What is to be said of a leader and its log, where `through` was committed before.
-fn elected(raft: &Raft, log: &Mirror, through: Index, now: Time) -> Fact {
+fn elected(raft: &Raft, log: &Mirror, through: Index, now: (Time, Micros)) -> Fact {
     let (term, index) = (raft.term(), raft.first_index());
     // A sole voter may commit and compact entries of its own term in the step in which it is elected.
     let mut start = index;
@@ -151,13 +151,18 @@ impl World {
             judge.learn(at, Fact::Formed(formation));
             seen.leading.begins(local);
             let through = judge.logs.committed_before(raft.term());
-            let fact = elected(raft, &seen.log, through, local);
+            let fact = elected(raft, &seen.log, through, (local, self.now));
             judge.learn(at, fact);
         }
         // The winner of a term is the first to store its no-op, even if it leads no longer after this step.
         for term in stored_no_ops(effects) {
             if !judge.claims.knows_winner(term) {
-                let won = Won::by(raft.me(), &seen.log, raft.known_committed(), local);
+                let won = Won::by(
+                    raft.me(),
+                    &seen.log,
+                    raft.known_committed(),
+                    (local, self.now),
+                );
                 judge.learn(at, Fact::WonAndLeft { term, won });
             }
         }
@@ -362,6 +367,7 @@ impl World {
                 key,
                 epoch,
                 from,
+                span: (h.clock.true_time(from), h.clock.true_time(until)),
                 ahead: until.since(h.clock.read(self.now)),
                 lease: leases.min().unwrap_or_default(),
                 committed: self.judges[h.cluster].logs.epoch_at(commit),

@@ -107,6 +107,11 @@ impl World {
             let request = *request;
             self.judges[h.cluster].learn(at, Fact::Hands { to, term, request });
         }
+        if let (Body::Acknowledge(it), Some(to)) = (&message.body, to)
+            && let Some(epoch) = it.released
+        {
+            self.judges[h.cluster].learn(at, Fact::Releases { to, term, epoch });
+        }
         let candidate = match &message.body {
             Body::RequestVote(_) => Some(key),
             Body::Vote(vote) if vote.granted => to,

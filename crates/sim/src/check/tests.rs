@@ -548,6 +548,7 @@ fn a_claim_before_older_leases_end() {
             Fact::Hands { to, term, request } if request.released.is_some() => {
                 Some((*to, Term(term.0 + 1)))
             }
+            Fact::Releases { to, term, .. } => Some((*to, *term)),
             _ => None,
         })
         .collect();
@@ -561,21 +562,28 @@ fn a_claim_before_older_leases_end() {
     let waited: Vec<usize> = firsts.into_iter().filter(first).collect();
     // A leader that follows itself has only its own lease to wait for.
     let follows_another = |pair: &&[usize]| match (&run.0[pair[0]].fact, &run.0[pair[1]].fact) {
-        (Fact::Claims(before), Fact::Claims(next)) => before.key != next.key,
+        (Fact::Claims(before), Fact::Claims(next)) => {
+            before.key != next.key && before.span.0 < before.span.1
+        }
         _ => unreachable!(),
     };
     let claims = run.places(|f| matches!(f, Fact::Claims(_)));
     let successors = claims.windows(2).filter(follows_another);
-    let waited: Vec<usize> = successors
-        .map(|pair| pair[1])
-        .filter(|at| waited.contains(at))
+    let waited: Vec<&[usize]> = successors
+        .filter(|pair| waited.contains(&pair[1]))
         .collect();
-    let at = waited[waited.len() / 2];
-    let Fact::Claims(promise) = &mut run.0[at].fact else {
+    let pair = waited[waited.len() / 2];
+    let Fact::Claims(before) = run.0[pair[0]].fact else {
         unreachable!()
     };
+    let Fact::Claims(promise) = &mut run.0[pair[1]].fact else {
+        unreachable!()
+    };
+    // It begins a microsecond before the old lease ends, whether or not its holder is still alive.
+    let early = promise.span.0 - (before.span.1 - 1);
+    promise.span.0 -= early;
     // Two microseconds are lost where the judge and the nodes round.
-    promise.from = raft::Time(promise.from.0 - 3);
+    promise.from = raft::Time(promise.from.0.saturating_sub(early + 2));
     run.is_objected_to_by(Checker::LeaseWait);
 }
 
@@ -619,7 +627,13 @@ fn run_with_a_term_left_at_once() -> (Record, usize) {
         let at = run.places(|f| matches!(f, Fact::WonAndLeft { .. })).pop()?;
         Some((run, at))
     });
-    let (run, at) = found.expect("a term that is left at once");
+    let (mut run, at) = found.expect("a term that is left at once");
+    // The predecessor's lease is to last, so that only its release can excuse the next claim.
+    for line in &mut run.0[..at] {
+        if let Fact::Claims(promise) = &mut line.fact {
+            promise.span.1 = Micros::MAX;
+        }
+    }
     assert_eq!(run.judged(), None);
     (run, at)
 }
