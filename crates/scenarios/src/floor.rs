@@ -115,7 +115,7 @@ pub(crate) fn floor(plan: &Plan, event: Event, lease: u64) -> Option<u64> {
             _ => 0,
         };
         let wait = if knows_past { 0 } else { longest };
-        return Some(away.saturating_sub(bridged) + wait + keys + unseen);
+        return Some((away + wait).saturating_sub(bridged) + keys + unseen);
     }
     let is_silent = is_network || matches!(event, Event::PowerCut { .. });
     let blocks_commits = is_silent && nodes == 2 && plan.has_keys() && plan.consumer().is_some();

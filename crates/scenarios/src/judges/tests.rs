@@ -256,16 +256,16 @@ fn the_floor_is_what_safety_requires() {
         keeps_data: true,
     };
     for (event, expected) in [
-        (crash(Target::Leader, 0), 0),
+        (crash(Target::Leader, 0), 560),
         (crash(Target::Leader, 20_000), 1_000),
         (crash(Target::Standbys, 20_000), 0),
-        (crash(Target::All, 0), 0),
+        (crash(Target::All, 0), 560),
         (
             Event::Replace {
                 target: Target::All,
                 down: 0,
             },
-            5_120,
+            5_680,
         ),
         (POWER_CUT, 1_000),
         (
@@ -274,9 +274,9 @@ fn the_floor_is_what_safety_requires() {
             },
             0,
         ),
-        (away(1_000), 0),
-        (away(5_000), 4_000),
-        (away(30_000), 34_120),
+        (away(1_000), 1_400),
+        (away(5_000), 10_520),
+        (away(30_000), 35_520),
     ] {
         assert_eq!(floor(&plan, event, 1_000), Some(expected), "{event:?}");
     }
