@@ -554,6 +554,13 @@ impl Presence {
         }
     }
 
+    /// Challenges a node that counts as online, unless it has already proved that it is.
+    pub(crate) fn verify(&mut self, name: &Name, now: Time) {
+        if self.nodes.get(name).is_some_and(|tracked| !tracked.proved) {
+            self.suspect(name, now);
+        }
+    }
+
     /// Asks a node to prove that it lives, from `at` on, unless it is being asked.
     fn ask(&mut self, name: &Name, at: Time) {
         let asked = self.nodes.get(name).is_some_and(|t| t.check.is_some());

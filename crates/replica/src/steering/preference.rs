@@ -136,6 +136,10 @@ impl Steering {
             self.find_worker(cx);
             self.find_better_offers(cx, has_changed);
         }
+        // Followers do not watch a node without a vote, so it may have died together with the broker.
+        if let Some((name, _)) = &self.preference.outdone_by {
+            cx.presence.verify(name, cx.now);
+        }
         let preference = &self.preference;
         let is_due = |since| preference.lacks_work || !cx.leads() || cx.now >= since + START_GRACE;
         // `prefers_workers` is false while a voter predates interests, as that would mistake the reserved metric for an
