@@ -27,6 +27,8 @@ pub(crate) struct EarlierLeases {
     is_released: bool,
     /// When a leader was first told so.
     told_at: Option<Time>,
+    /// This node has voted for another since. If a voter's disk has gone back, that one may lead without its knowledge.
+    pub(crate) has_voted: bool,
     /// This node takes over without an election, so its log may lack the newest epoch.
     is_taking_over: bool,
 }
@@ -39,6 +41,7 @@ impl EarlierLeases {
             ended: None,
             is_released: false,
             told_at: None,
+            has_voted: false,
             is_taking_over: false,
         }
     }
@@ -84,7 +87,8 @@ impl Raft {
 
     /// No work is running. A former leader tells its successor at once.
     pub(crate) fn release_ended_lease(&mut self) {
-        if !self.leads() && !std::mem::replace(&mut self.earlier_leases.is_released, true) {
+        let has_ended = !self.leads() && self.earlier_leases.ended.is_some();
+        if has_ended && !std::mem::replace(&mut self.earlier_leases.is_released, true) {
             self.acknowledge_again();
         }
     }
@@ -112,7 +116,11 @@ impl Raft {
     pub(crate) fn earlier_leases_end(&self, released: Option<LeaseEpoch>) -> Time {
         // A release speaks of one epoch. If another was opened since, its leader may be exclusive.
         let newest = Some(self.log.epoch());
-        match released == newest || self.earlier_leases.ended == newest {
+        let own = self
+            .earlier_leases
+            .ended
+            .filter(|_| !self.earlier_leases.has_voted);
+        match released == newest || own == newest {
             true => self.now,
             false => self.earlier_leases.renewed_at + self.lease_wait(),
         }
@@ -287,11 +295,32 @@ mod tests {
     }
 
     #[test]
+    fn a_leader_that_is_elected_again_waits_only_if_it_has_voted_for_another() {
+        for has_voted in [false, true] {
+            let mut raft = voter();
+            win(&mut raft, 5_000 * MS);
+            raft.become_follower();
+            if has_voted {
+                let (last, transfer) = (raft.last(), true);
+                hear(
+                    &mut raft,
+                    3,
+                    Body::RequestVote(VoteRequest { last, transfer }),
+                );
+            }
+            win(&mut raft, Duration::ZERO);
+            assert_eq!(wait(&raft).is_zero(), !has_voted);
+        }
+    }
+
+    #[test]
     fn a_leader_that_was_still_waiting_releases_nothing() {
         let mut raft = voter();
         win(&mut raft, Duration::ZERO);
         heartbeat(&mut raft, 3);
-        assert_eq!(released(&step(&mut raft, Input::Relinquished)), None);
+        assert_eq!(step(&mut raft, Input::Relinquished), []);
+        raft.now = raft.now + 500 * MS;
+        assert_eq!(released(&heartbeat(&mut raft, 3)), None);
     }
 
     #[test]

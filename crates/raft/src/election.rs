@@ -559,6 +559,7 @@ impl Raft {
         self.schedule_election();
         // The candidate hears of the vote only once the disk has it.
         self.election.campaign_at = self.election.campaign_at + self.slow_commit_time();
+        self.earlier_leases.has_voted = true;
         let vote = Vote {
             granted: true,
             idle_micros: self.time_since_renewal().as_micros() as u64,

@@ -814,10 +814,6 @@ impl Driver {
     /// Says farewell where there is still someone to hear it.
     async fn close(&mut self, result: &Result<()>) {
         self.shared.set_leases(Leases::default());
-        // The work outlives this node, and the next one may start in the same process.
-        if let Some(file) = self.resume_file.as_mut().filter(|_| self.shared.is_held()) {
-            file.store(replica::Resumption::default());
-        }
         if result.is_err() {
             let effects = self
                 .replica

@@ -149,7 +149,7 @@ impl Announcer {
             longest_lease_ms: cx
                 .mode
                 .is_elect()
-                .then(|| hint.longest_lease.as_millis() as u64),
+                .then_some(hint.longest_lease.as_millis() as u64),
             lease_tag: None,
             tag: None,
         };

@@ -129,6 +129,15 @@ impl Replica {
             self.split_brain
                 .on_lease_released(request.clock, self.cx.now);
         }
+        // An acknowledgement of this term answers a message that was sent after the election.
+        if matches!(&message.body, Consensus::Acknowledge(it) if it.released.is_some())
+            && self.cx.leads()
+            && message.term == self.cx.term()
+            && !self.split_brain.is_foreign(process.0)
+        {
+            let since = self.cx.consensus.leads_since;
+            self.split_brain.on_lease_released(since, self.cx.now);
+        }
         self.with_split_brain(|split, node, _| split.on_consensus(node, from, process, message));
         // The question is about the log as consensus has left it.
         if is_of_leader {

@@ -54,6 +54,8 @@ pub(super) struct Contact {
     sessions: u32,
     /// The newest confirmed heartbeat, while this node has the right to lead.
     confirmed: Option<Time>,
+    /// Since when it has had that right without a break.
+    has_right_since: Option<Time>,
     /// That heartbeat is a predecessor's. It gives the right to continue, but no lease.
     is_inherited: bool,
     /// This node has taken over without an election, and has yet to acquire the right. Other leaders of its cluster
@@ -138,6 +140,7 @@ impl Contact {
     fn update(&mut self, node: &Situation<'_>) {
         let longest_gap = self.longest_gap(node);
         self.confirmed.take_if(|at| node.now >= *at + longest_gap);
+        self.has_right_since = self.confirmed.and(self.has_right_since);
 
         // A broker may drop messages for a client that does not read, so a long silence proves nothing.
         let session = &mut self.session;
@@ -167,6 +170,7 @@ impl Contact {
             self.confirmed = self.confirmed.max(passed);
             self.is_inherited &= !(is_recorded && passed.is_some());
         }
+        self.has_right_since = self.confirmed.and(self.has_right_since.or(Some(node.now)));
         self.is_taking_over &= node.votes_alone();
         if node.leads() && self.lease_start().is_some() {
             (self.awaited_lease, self.is_taking_over) = (self.longest_lease, false);
@@ -345,7 +349,7 @@ impl SplitBrain {
             return;
         }
         let (has_others, is_outranked) = (self.has_foreign_nodes(), self.senior().is_some());
-        let is_opposed = has_others && !self.is_unopposed(node);
+        let is_opposed = has_others && !self.is_unopposed(node) && !self.are_others_waiting(node);
         let Some(contact) = &mut self.contact else {
             return;
         };
@@ -447,7 +451,17 @@ impl SplitBrain {
         (self.contact.as_ref()).is_some_and(|contact| contact.confirmed.is_some())
     }
 
-    /// The same for the ranking of clusters. A follower cannot speak for its leader.
+    /// Whether this leader's lease may go on without an echo, because all foreign nodes have said that they lack the
+    /// right since it has had its own. They cannot conclude the same of it, and so need its echo.
+    pub(super) fn are_others_waiting(&self, node: &Situation<'_>) -> bool {
+        let contact = self.contact.as_ref().filter(|it| it.confirmed.is_some());
+        let since = contact.and_then(|it| it.has_right_since);
+        node.leads()
+            && !self.yields(node)
+            && since.is_some_and(|since| self.others.all_lack_right_after(since))
+    }
+
+    /// Whether this node has the right, for the ranking of clusters. A follower cannot speak for its leader.
     pub(super) fn may_work(&self, node: &Situation<'_>) -> Option<bool> {
         (self.contact.is_some() && (node.leads() || !node.is_led)).then(|| self.has_right())
     }

@@ -294,7 +294,7 @@ impl SplitBrain {
     /// Whether another cluster keeps this node from being the only leader.
     fn is_opposed(&self, node: &Situation<'_>) -> bool {
         self.awaits_operator(node)
-            || !self.is_unopposed(node)
+            || !(self.is_unopposed(node) || self.are_others_waiting(node))
             || self.handshake.floors.term >= node.term()
             || self.handshake.told.term >= node.term()
     }

@@ -216,6 +216,17 @@ impl Others {
             })
     }
 
+    /// Whether every foreign node, or its leader, has said after this time that it would have to listen before it leads.
+    pub(super) fn all_lack_right_after(&self, since: Time) -> bool {
+        self.all().all(|(_, key, state)| {
+            let leader = self
+                .leader_of(state.cluster)
+                .filter(|_| state.report.is_led);
+            let (key, state) = leader.unwrap_or((key, state));
+            !state.is_fork && state.report.may_work == Some(false) && self.met_at(key) > Some(since)
+        })
+    }
+
     /// Whether a foreign node has yet to be told this. From now on it counts as told.
     pub(super) fn is_news(&mut self, key: NodeKey, announced: Announced) -> bool {
         let contact = self.contact(key);

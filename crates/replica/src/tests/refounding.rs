@@ -17,7 +17,8 @@ fn the_last_of_three_leads_and_the_others_may_come_back() {
         for back in 1..=2 {
             let mut fleet = Fleet::of(&["a", "b", "c"]);
             gone.iter().for_each(|who| fleet.world.kill(who));
-            assert_eq!(fleet.run(1), 0, "they may be restarting");
+            let begun_anew = (0..25).map(|_| fleet.step()).sum::<usize>();
+            assert_eq!(begun_anew, 0, "they may be restarting");
             fleet.run(7);
             assert_eq!(fleet.leaders(), [last]);
             gone[..back].iter().for_each(|who| fleet.world.restart(who));

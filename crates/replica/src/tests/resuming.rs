@@ -146,6 +146,47 @@ fn a_take_over_waits_for_the_right_with_which_the_leader_may_restart() {
     assert!(fleet.world.now >= until);
 }
 
+#[test]
+fn a_leader_that_restarts_last_passes_its_right_to_its_successor() {
+    for (away, is_quick) in [(2, true), (5, false)] {
+        let mut fleet = settled(3);
+        let left = crash(&mut fleet, "a");
+        fleet.world.kill("b");
+        fleet.world.kill("c");
+        fleet.run(away - 2);
+        fleet.world.restart("b");
+        fleet.world.restart("c");
+        fleet.run(2);
+        fleet.world.run(200 * MS);
+        resume(&mut fleet, "a", left);
+        assert_eq!(time_to_leader(&mut fleet) < SECOND, is_quick, "{away}");
+    }
+}
+
+#[test]
+fn the_work_goes_on_while_a_cluster_that_would_have_to_wait_returns() {
+    let mut fleet = settled(3);
+    fleet.world.kill("b");
+    fleet.world.kill("c");
+    fleet.run(10);
+    for who in ["a", "b", "c"] {
+        fleet
+            .world
+            .delays
+            .round_trips
+            .insert(who.to_owned(), 80 * MS);
+    }
+    fleet.world.restart("b");
+    fleet.world.restart("c");
+    let mut idle_steps = 0;
+    for _ in 0..1_000 {
+        fleet.step();
+        idle_steps += u32::from(fleet.leaders() != ["a"]);
+    }
+    // The leader must meet them when they arrive, and again when they have elected a leader. Each takes 3 round trips.
+    assert!(idle_steps * 20 * MS < 8 * 80 * MS, "{idle_steps}");
+}
+
 fn with_failover(config: &mut Config) {
     let failover = Failover::new(30 * SECOND).unwrap();
     (config.failover, config.raft) = (Some(failover), failover.options());
