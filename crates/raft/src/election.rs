@@ -137,6 +137,14 @@ impl Raft {
         self.election.campaign_at = self.election.campaign_at.min(self.now + longest);
     }
 
+    /// Forgets the campaigns that failed while the link was down. As at a start, a leader gets time to answer.
+    pub(crate) fn end_back_off(&mut self) {
+        if std::mem::take(&mut self.election.failed) > 0 {
+            let at = self.now + self.answer_time() + self.ranked_delay();
+            self.election.campaign_at = self.election.campaign_at.min(at);
+        }
+    }
+
     /// A leader was heard: earlier failures no longer count.
     pub(crate) fn election_succeeded(&mut self) {
         self.election.failed = 0;

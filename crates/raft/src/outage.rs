@@ -43,6 +43,7 @@ impl Raft {
 
     /// This node has a session again. After a short outage, its leader is probably about to reconnect too.
     pub(crate) fn on_reconnected(&mut self) {
+        self.end_back_off();
         let heard_at = self.following.last_heard_at;
         if heard_at.is_some_and(|at| self.now < at + Settings::LONG_LEASE) {
             let earliest = self.now + self.options.reconnect_wait;
