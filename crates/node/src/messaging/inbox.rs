@@ -350,14 +350,8 @@ impl<'a> Inbox<'a> {
         let (options, publisher) = (&consumer.options, out.publisher());
         let was_subscribed = publisher.is_resumed() && self.recorded.are_current();
         let has_lost_keys = publisher.is_resumed() && !self.recorded.exist();
-        if has_lost_keys && consumer.node.status().voters.len() == 1 {
-            for stored in prepared
-                .attempts
-                .iter_mut()
-                .chain(&mut prepared.retained_attempts)
-            {
-                stored.use_copy(consumer).await;
-            }
+        if has_lost_keys {
+            prepared.use_copies(consumer).await;
         }
         self.has_begun &= publisher.is_resumed();
         let (is_beginning, will) = (options.retained && !self.has_begun, availability(options));

@@ -38,6 +38,20 @@ impl Prepared {
             retained_connection: retained_connection.flatten(),
         })
     }
+
+    /// Continues the attempts from the broker's copies.
+    pub(super) async fn use_copies(&mut self, consumer: &Consumer) {
+        tokio::join!(
+            use_copy(&mut self.attempts, consumer),
+            use_copy(&mut self.retained_attempts, consumer),
+        );
+    }
+}
+
+async fn use_copy(stored: &mut Option<StoredAttempts>, consumer: &Consumer) {
+    if let Some(stored) = stored {
+        stored.use_copy(consumer).await;
+    }
 }
 
 async fn when<T>(is_needed: bool, future: impl Future<Output = T>) -> Option<T> {

@@ -4,7 +4,8 @@
 //! does not mark them as redelivered. Instead their key exists from the start of a *pass* over them until its end, and a
 //! leader that finds it records each call.
 //!
-//! A lone node without a lasting disk forgets its keys in each crash. It therefore also retains a copy at the broker.
+//! Nodes without a lasting disk forget their keys if they all crash. The first leader of each later cluster therefore also
+//! retains a copy at the broker.
 
 use replica::consumer::{Attempt, Attempts};
 use replica::{Action, KeyRange, Transaction};
