@@ -135,6 +135,8 @@ impl LeasePolicy {
             cx.mode.is_elect() && own.long_lease(Duration::ZERO) > Settings::LONG_LEASE
         })?;
         let members = cx.raft.as_ref()?.configuration().all_members();
+        // The nodes that a rollout has replaced stay members.
+        let members = members.filter(|key| !cx.presence.was_stopped(&cx.display_name(*key), *key));
         let asked = members.filter_map(|key| self.lease_asked_by(cx, key));
         let (lease, key) = asked.map(|(lease, _, key)| (lease, key)).min()?;
         (lease < own.lease()).then_some(key)
