@@ -166,14 +166,14 @@ impl LeasePolicy {
         if is_explained || length <= self.short_lease(cx) || length > LONGEST_STALL {
             return;
         }
-        self.stalls
-            .on_stall(cx.now, Some(length), STALL_LEASE_FACTOR * length);
         let lease = self.stalls.lease;
         let has_interrupted = match kind {
             Silence::Own => length > lease,
             Silence::Replaced => length > cx.campaign_timeout().min(lease),
-            Silence::Heard => false,
+            Silence::Heard => return self.stalls.on_stall(cx.now, None, lease),
         };
+        self.stalls
+            .on_stall(cx.now, Some(length), STALL_LEASE_FACTOR * length);
         let warns = has_interrupted && self.depends_on_lease(cx) && !self.may_lengthen_lease(cx);
         if warns && !std::mem::replace(&mut self.stalls.has_warned, true) {
             let timeout = length + length / 4;
