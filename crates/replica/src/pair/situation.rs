@@ -88,12 +88,16 @@ impl Situation<'_> {
         name(self.raft?.configuration().name(key)?)
     }
 
-    /// Whether this member is online.
     /// Whether a node of `elect` has given up its vote and shut down. In a rollout it does not come back.
+    ///
+    /// The broker may have lost the farewell, so a node of which nothing is known counts as shut down too.
     pub(super) fn has_left(&self, key: NodeKey, name: &Name) -> bool {
-        self.mode.is_elect() && !self.is_voter(key) && self.presence.was_stopped(name.as_str(), key)
+        let is_unknown = !self.presence.knows(name) && self.peers.tiebreaker(key).is_none();
+        let is_stopped = is_unknown || self.presence.was_stopped(name.as_str(), key);
+        self.mode.is_elect() && !self.is_voter(key) && is_stopped
     }
 
+    /// Whether this member is online.
     pub(super) fn is_online(&self, key: NodeKey) -> bool {
         let member = self.raft.and_then(|raft| raft.configuration().name(key));
         member.is_some_and(|member| self.reaches(key, member))

@@ -309,6 +309,11 @@ impl Presence {
         ended.is_some_and(|ended| ended.was_stopped && ended.process.0 == key)
     }
 
+    /// Whether this process has seen any status of a node with this name.
+    pub(crate) fn knows(&self, name: &Name) -> bool {
+        self.nodes.contains_key(name) || self.ended.contains_key(name)
+    }
+
     /// The names of all tracked nodes.
     pub(crate) fn names(&self) -> impl Iterator<Item = &Name> {
         self.nodes.keys()
