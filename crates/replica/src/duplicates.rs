@@ -91,6 +91,10 @@ impl Duplicates {
         self.leaderless_since
     }
 
+    pub(crate) fn has_predecessor(&self) -> bool {
+        self.has_predecessor
+    }
+
     pub(crate) fn set_has_predecessor(&mut self, has_predecessor: bool) {
         self.has_predecessor = has_predecessor;
     }

@@ -33,6 +33,7 @@ const SHORT_WAIT: Duration = Duration::from_secs(1);
 
 /// These times on a slow link or disk, in commits.
 const WAIT_COMMITS: u32 = 10;
+const SHORT_WAIT_COMMITS: u32 = 7;
 
 /// How often a node looks whether its claims have run out, once these times are over.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -237,8 +238,11 @@ impl SplitBrain {
         let old_lease = configuration.map_or(new_lease, |known| known.settings.lease());
         // A node whose new cluster can lead at once loses little if the majority comes back just after it has left.
         let (restart, after_wills) = match self.may_give_notice(node) {
-            true => (SHORT_WAIT, Duration::ZERO),
-            false => (RESTART_TIME, SHORT_WAIT),
+            true => (
+                node.time_limit(SHORT_WAIT, SHORT_WAIT_COMMITS),
+                Duration::ZERO,
+            ),
+            false => (node.time_limit(RESTART_TIME, WAIT_COMMITS), SHORT_WAIT),
         };
         let Refounding {
             contact_at,
@@ -248,7 +252,7 @@ impl SplitBrain {
         } = self.refounding;
         let since = contact_at.max(started_at.unwrap_or_default());
         let since = since.max(node.presence.rush.answered_at);
-        let restarted = since + node.time_limit(restart, WAIT_COMMITS);
+        let restarted = since + restart;
         let reconnected = reconnected_at.map_or(restarted, |at| {
             at + node.time_limit(RECONNECT_TIME, WAIT_COMMITS)
         });

@@ -246,7 +246,12 @@ impl Replica {
         {
             // A running node stops waiting at `until`, so any time beyond that was a pause of this process.
             let round_trip = self.cx.now.since(since).min(PROBE_GIVEN_UP);
-            let until = self.cx.now + PROBE_TIME.max(3 * round_trip);
+            let mut until = self.cx.now + PROBE_TIME.max(3 * round_trip);
+            // This process had the name a moment ago, so it goes on as after a reconnect.
+            if self.duplicates.has_predecessor() {
+                self.await_namesakes(true);
+                until = self.cx.now;
+            }
             self.cx.phase = Phase::Probing { since, until };
         }
     }
