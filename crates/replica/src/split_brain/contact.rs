@@ -231,11 +231,13 @@ impl Contact {
         })
     }
 
-    /// No other voter answers a sole voter's heartbeats, so it sends a probe after each.
+    /// No other voter answers a sole voter's heartbeats, so it sends a probe after each. So does a leader that has just
+    /// reconnected, because a probe returns sooner than an answer, and its right may be about to end.
     fn renewal_probe_at(&self, node: &Situation<'_>) -> Option<Time> {
+        let is_resuming = self.lease_start().is_some() && self.session.passed.is_none();
         let raft = node
             .raft
-            .filter(|raft| raft.leads() && node.votes_alone())?;
+            .filter(|raft| raft.leads() && (node.votes_alone() || is_resuming))?;
         let heartbeat = *self.session.heartbeats.back()?;
         let gap = match self.session.passed {
             Some(_) => raft.heartbeat_interval().max(round_trip(node)) / 2,
@@ -348,7 +350,9 @@ impl SplitBrain {
         if self.contact.is_none() {
             return;
         }
-        let (has_others, is_outranked) = (self.has_foreign_nodes(), self.senior().is_some());
+        let has_others = self.has_foreign_nodes();
+        // A first hello lacks facts for the rank. The other side cannot lead before it has bid, so a leader waits for that.
+        let is_outranked = self.senior().is_some() && (!node.leads() || self.others.may_go_on());
         let is_opposed = has_others && !self.is_unopposed(node) && !self.are_others_waiting(node);
         let Some(contact) = &mut self.contact else {
             return;

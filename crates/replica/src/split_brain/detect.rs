@@ -203,6 +203,7 @@ impl SplitBrain {
             is_deliberate: !is_fork && (supersedes || !theirs.is_auto()),
             rank: rank(&our_side, &their_side, is_fork),
             has_keys,
+            is_older_build,
             // An older build stops renewing leases by its own rule, or has no leader to renew any.
             needs_no_echo: is_older_build && (supersedes || !seems_led),
             report,

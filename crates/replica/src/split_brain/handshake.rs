@@ -415,7 +415,9 @@ impl SplitBrain {
             return;
         }
         // The term may be that of this leader's successor, which a higher one would depose. A quorum rules that out.
-        let has_waited = node.raft.and_then(Raft::lease).is_some()
+        // Another election before the lease begins would restart the wait for earlier leases.
+        let lease = node.raft.and_then(Raft::lease);
+        let has_waited = lease.is_some_and(|it| it.from <= node.now)
             && node.raft.and_then(Raft::confirmed_at) >= outrun_at;
         if has_waited && !self.others.has_suspects(|key| node.is_member(key)) {
             self.handshake.floors.note(0, self.handshake.told.term);
@@ -448,7 +450,8 @@ impl SplitBrain {
     /// Tells foreign nodes, callers and operators what has changed in this step.
     pub(crate) fn announce_stance(&mut self, node: &Situation<'_>, nonces: &mut Nonces) {
         self.handshake.outdated = (node.store.token_floor(), self.has_outdated_claims(node));
-        if !node.is_running {
+        // The last echo of a cluster that has ended stays true, even if its leader steps down before it stops.
+        if !node.is_running || self.is_retiring() && !node.leads() {
             return;
         }
         self.take_stance(node, nonces);

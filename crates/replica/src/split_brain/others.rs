@@ -115,6 +115,8 @@ pub(crate) struct ForeignClusterState {
     pub(super) rank: Rank,
     /// Whether the foreign node stores user keys.
     pub(super) has_keys: bool,
+    /// Its hellos have no report.
+    pub(super) is_older_build: bool,
     pub(super) needs_no_echo: bool,
     pub(super) report: Report,
 }
@@ -214,6 +216,12 @@ impl Others {
                 Some((_, leader)) if state.report.is_led => echoes(leader),
                 _ => echoes(state),
             })
+    }
+
+    /// Whether a foreign node has bid, or would lead without an echo.
+    pub(super) fn may_go_on(&self) -> bool {
+        let mut states = self.all().map(|(.., state)| state);
+        states.any(|it| it.report.bid.is_some() || it.is_older_build || it.is_fork)
     }
 
     /// Whether every foreign node, or its leader, has said after this time that it would have to listen before it leads.
@@ -476,6 +484,7 @@ mod tests {
             is_fork: false,
             is_deliberate: false,
             rank: Rank::FIRST_BY_NAME,
+            is_older_build: false,
             needs_no_echo: false,
             report: Report {
                 leads: true,

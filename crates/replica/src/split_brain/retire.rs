@@ -319,7 +319,7 @@ impl SplitBrain {
     /// The last of a step.
     pub(crate) fn retire(&mut self, node: &Situation<'_>) {
         if let Some((other, at)) = &self.retirement.decided
-            && node.now >= *at
+            && (node.now >= *at || !node.leads())
             && node.is_running
         {
             self.act(Action::Retire(other.clone()));
