@@ -29,6 +29,9 @@ pub(crate) const RESTART_DELAY: u64 = 500;
 /// The pause between two nodes of a rollout, as the manual advises it.
 const ROLLOUT_PAUSE: u64 = 15_000;
 
+/// How long a node takes at most to stop, and its successor to connect.
+const START_TIME: u64 = 8_000;
+
 /// How long a site must be well before the next event, at least.
 const CALM: u64 = 8_000;
 
@@ -222,6 +225,9 @@ impl Run<'_> {
                 surges,
                 failover,
             } => {
+                // A new process of `replicas` backs no leader until the longest lease has passed.
+                let unbacked = u64::from(self.plan.options.replicas) * longest_lease(self.plan);
+                let pause = ROLLOUT_PAUSE.max(unbacked + START_TIME);
                 for index in 0..self.plan.round_trips.len() {
                     let action = match surges {
                         true => Action::Surge { index, failover },
@@ -231,7 +237,7 @@ impl Run<'_> {
                             failover,
                         },
                     };
-                    self.schedule(index as u64 * ROLLOUT_PAUSE, action);
+                    self.schedule(index as u64 * pause, action);
                 }
             }
             Event::Backlog {
