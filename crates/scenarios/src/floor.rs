@@ -29,6 +29,9 @@ const START_ROUND_TRIPS: u64 = 7;
 /// The round trips from then on until a heartbeat is confirmed: a handshake, a pre-vote, a vote and the first entry.
 const ELECTION_ROUND_TRIPS: u64 = 9;
 
+/// The round trips that a site may take for a change of its leader.
+const HAND_OVER_ROUND_TRIPS: u64 = 10;
+
 /// The longest pause between two attempts to connect.
 const RECONNECT_PAUSE: u64 = 1_000;
 
@@ -36,27 +39,32 @@ const RECONNECT_PAUSE: u64 = 1_000;
 const EPHEMERAL_WAIT: u64 = 60_000;
 
 /// Returns the failover times that the nodes of the plan have at some time.
-fn failover_times(plan: &Plan) -> impl Iterator<Item = u64> {
+fn failover_times(plan: &Plan) -> impl Iterator<Item = Option<u64>> {
     let rolled = plan.events().filter_map(|event| match event {
-        Event::Rollout { failover, .. } => failover,
+        Event::Rollout { failover, .. } => Some(failover),
         _ => None,
     });
-    rolled.chain(plan.options.failover)
+    rolled.chain([plan.options.failover])
+}
+
+/// Returns the longest lease that a node with this failover time can hold.
+fn longest_lease_with(failover: Option<u64>) -> u64 {
+    LONGEST_DEFAULT_LEASE.max(failover.unwrap_or(0) * 6 / 10)
 }
 
 /// Returns the longest lease that any node of the plan can hold.
 pub(crate) fn longest_lease(plan: &Plan) -> u64 {
-    let leases = failover_times(plan).map(|failover| failover * 6 / 10);
-    leases.fold(LONGEST_DEFAULT_LEASE, u64::max)
+    let leases = failover_times(plan).map(longest_lease_with);
+    leases.fold(0, u64::max)
 }
 
 /// Returns the longest MQTT keep-alive of the plan's nodes.
 fn keep_alive(plan: &Plan) -> u64 {
-    let times = failover_times(plan).map(|failover| (failover / 2).max(5_000));
-    times.fold(3_000, u64::max)
+    let times = failover_times(plan).flatten();
+    times.map(|it| (it / 2).max(5_000)).fold(3_000, u64::max)
 }
 
-/// Returns the floor for an event that hits a healthy site whose leader has this lease.
+/// Returns the floor for an event that hits a healthy site whose leader has this lease. `plan` is [`Plan::at_step`].
 ///
 /// Returns `None` for failures of the handler, whose pauses serve other ends than safety.
 pub(crate) fn floor(plan: &Plan, event: Event, lease: u64) -> Option<u64> {
@@ -87,7 +95,7 @@ pub(crate) fn floor(plan: &Plan, event: Event, lease: u64) -> Option<u64> {
         Event::Stall { .. } | Event::Silence { .. } | Event::BrokerAway { .. }
     );
     // Work under a lease outlasts the start of an outage, less the age of its last heartbeat. A consumer needs the broker.
-    let heartbeat = match failover_times(plan).next() {
+    let heartbeat = match plan.options.failover {
         Some(_) => lease * 2 / 5,
         None => 400,
     };
@@ -101,7 +109,7 @@ pub(crate) fn floor(plan: &Plan, event: Event, lease: u64) -> Option<u64> {
         let reconnects = matches!(event, Event::BrokerAway { .. }) || away > keep_alive(plan);
         let away = away + u64::from(is_network && reconnects) * RECONNECT_PAUSE.min(away);
         let gap = heartbeat + away + ELECTION_ROUND_TRIPS * plan.longest_round_trip();
-        let knows_past = remembers && gap <= longest;
+        let knows_past = remembers && failover_times(plan).all(|it| gap <= longest_lease_with(it));
         let keys = if plan.has_keys() && plan.options.ephemeral && !remembers {
             EPHEMERAL_WAIT
         } else {
@@ -132,7 +140,8 @@ pub(crate) fn floor(plan: &Plan, event: Event, lease: u64) -> Option<u64> {
 
 /// Returns what a site may take beyond its floor: a second, ten round trips, and the wait that it has set for a batch.
 pub(crate) fn allowance(plan: &Plan) -> u64 {
-    1_000 + 10 * plan.longest_round_trip() + plan.consumer().map_or(0, |it| it.batch_wait)
+    let batch_wait = plan.consumer().map_or(0, |it| it.batch_wait);
+    1_000 + HAND_OVER_ROUND_TRIPS * plan.longest_round_trip() + batch_wait
 }
 
 /// Returns how long work may take to resume after overlapping events have ended.

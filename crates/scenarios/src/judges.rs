@@ -35,6 +35,8 @@ pub(crate) struct Finding {
 /// A phase of the run, with the times at which it began, its faults ended and the next phase began.
 struct Span {
     phase: Phase,
+    /// The number of events before this phase.
+    step: usize,
     start: u64,
     faults_ended: u64,
     end: u64,
@@ -85,10 +87,11 @@ fn spans(plan: &Plan, history: &History) -> Vec<Span> {
     for (at, fact) in &history.0 {
         // The spans are the start, one for each step, and the stop.
         let overlaps = |index: usize| plan.steps.get(index).is_some_and(|it| it.after.is_some());
-        let is_followed = overlaps(spans.len());
+        let (step, is_followed) = (spans.len().saturating_sub(1), overlaps(spans.len()));
         match (fact, spans.last_mut()) {
             (Fact::Phase { phase, is_well }, _) => spans.push(Span {
                 phase: *phase,
+                step,
                 start: *at,
                 faults_ended: u64::MAX,
                 end: *at,

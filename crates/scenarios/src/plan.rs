@@ -201,6 +201,18 @@ impl Plan {
         }
     }
 
+    /// Returns a plan of only this step, with the options that earlier rollouts have left.
+    pub(crate) fn at_step(&self, index: usize) -> Plan {
+        let mut plan = self.clone();
+        for event in self.events().take(index) {
+            if let Event::Rollout { failover, .. } = event {
+                plan.options.failover = failover;
+            }
+        }
+        plan.steps = vec![self.steps[index]];
+        plan
+    }
+
     pub(crate) fn has_overlap(&self) -> bool {
         self.steps.iter().any(|it| it.after.is_some())
     }

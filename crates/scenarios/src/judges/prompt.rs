@@ -67,7 +67,7 @@ impl Court<'_> {
             Phase::Event(event) if is_after_return && event.target().is_some() => ("return", 0),
             Phase::Event(event) => (
                 situation(event, self.plan.round_trips.len()),
-                floor(self.plan, event, span.lease)?,
+                floor(&self.plan.at_step(span.step), event, span.lease)?,
             ),
             _ => ("start", longest_lease(self.plan)),
         };

@@ -307,6 +307,33 @@ fn only_the_silent_standby_of_a_pair_may_hold_up_a_consumer_with_keys() {
     }
 }
 
+/// Asserts that after the plan's first event the judges accept a gap of `floor` and the allowance, but no longer one.
+fn assert_longest_gap(plan: &Plan, lease: u64, floor: u64) {
+    let is_accepted = |gap: u64| {
+        let history = History(vec![
+            (0, phase(Phase::Start)),
+            (0, Fact::FaultsEnded),
+            (5_000, Fact::Begun("a".into())),
+            (20_000, phase(Phase::Event(plan.steps[0].event))),
+            (20_000, Fact::Lease(lease)),
+            (20_000, Fact::FaultsEnded),
+            (20_500, Fact::Ended("a".into())),
+            (20_500 + gap, Fact::Begun("a".into())),
+            (100_000, phase(Phase::Stop)),
+        ]);
+        judge(plan, &history).is_empty()
+    };
+    let bound = floor + crate::floor::allowance(plan);
+    assert!(is_accepted(bound) && !is_accepted(bound + 1), "{plan:?}");
+}
+
+/// Reads a plan from the folder `fixed`.
+fn stored_plan(name: &str) -> Plan {
+    let file = format!("{}/fixed/{name}.json", env!("CARGO_MANIFEST_DIR"));
+    let mut known = crate::known::Known::read(file.as_ref()).unwrap();
+    known.plans.pop_first().unwrap().1
+}
+
 /// Each case is the shrunk plan of a seed whose wait safety requires. `docs/internals/split-brain.md` has the reasons.
 #[test]
 fn a_wait_that_safety_requires_is_accepted_but_no_longer_one() {
@@ -396,22 +423,7 @@ fn a_wait_that_safety_requires_is_accepted_but_no_longer_one() {
             ..plan(Work::Lead { stores_key: false })
         };
         assert_eq!(floor(&plan, event, lease), Some(least), "{event:?}");
-        let is_accepted = |gap: u64| {
-            let history = History(vec![
-                (0, phase(Phase::Start)),
-                (0, Fact::FaultsEnded),
-                (5_000, Fact::Begun("a".into())),
-                (20_000, phase(Phase::Event(event))),
-                (20_000, Fact::Lease(lease)),
-                (20_000, Fact::FaultsEnded),
-                (20_500, Fact::Ended("a".into())),
-                (20_500 + gap, Fact::Begun("a".into())),
-                (100_000, phase(Phase::Stop)),
-            ]);
-            judge(&plan, &history).is_empty()
-        };
-        let bound = least + crate::floor::allowance(&plan);
-        assert!(is_accepted(bound) && !is_accepted(bound + 1), "{event:?}");
+        assert_longest_gap(&plan, lease, least);
     }
 }
 
@@ -427,4 +439,12 @@ fn only_a_wiped_broker_costs_a_consumer_one_more_reading() {
     };
     assert_eq!(cost(Work::Consume(Consumer::default())), 1_000);
     assert_eq!(cost(Work::Lead { stores_key: false }), 0);
+}
+
+#[test]
+fn a_later_rollout_does_not_change_the_floor() {
+    let mut plan = stored_plan("floor-of-a-later-failover-time");
+    assert_longest_gap(&plan, 5_120, 11_400);
+    plan.steps.pop();
+    assert_longest_gap(&plan, 5_120, 11_400);
 }
