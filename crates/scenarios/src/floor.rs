@@ -15,7 +15,8 @@
 //! 5. **Silence proves nothing until the keep-alive has run out.** Silent standbys may be behind a cut bridge, where
 //!    they elect a leader, so only their wills let the last node go on. A silent connection may only have stalled.
 //!
-//! A process also has to connect, and to find its name free, before it can do anything.
+//! A process also has to connect, and to find its name free, before it can do anything. And if the leader has the best
+//! metric, its successor hands the lead back, which can follow the failover without any work in between.
 
 use crate::plan::{Event, Plan, Target};
 use crate::run::RESTART_DELAY;
@@ -68,6 +69,13 @@ fn keep_alive(plan: &Plan) -> u64 {
 ///
 /// Returns `None` for failures of the handler, whose pauses serve other ends than safety.
 pub(crate) fn floor(plan: &Plan, event: Event, lease: u64) -> Option<u64> {
+    let hits_leader = event.target() == Some(Target::Leader);
+    let hands_back = plan.options.metrics && plan.round_trips.len() > 1 && hits_leader;
+    let hand_back = u64::from(hands_back) * HAND_OVER_ROUND_TRIPS * plan.longest_round_trip();
+    Some(wait_for_safety(plan, event, lease)? + hand_back)
+}
+
+fn wait_for_safety(plan: &Plan, event: Event, lease: u64) -> Option<u64> {
     let (nodes, longest) = (plan.round_trips.len(), longest_lease(plan));
     let has_memory = !plan.options.ephemeral && !plan.options.replicas;
     let start = START_ROUND_TRIPS * plan.longest_round_trip();

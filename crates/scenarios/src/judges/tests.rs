@@ -448,3 +448,11 @@ fn a_later_rollout_does_not_change_the_floor() {
     plan.steps.pop();
     assert_longest_gap(&plan, 5_120, 11_400);
 }
+
+#[test]
+fn only_a_better_metric_adds_a_hand_over_to_the_floor() {
+    let mut plan = stored_plan("hand-back-follows-a-failover");
+    assert_longest_gap(&plan, 5_120, 5_200);
+    plan.options.metrics = false;
+    assert_longest_gap(&plan, 5_120, 2_200);
+}
