@@ -118,8 +118,9 @@ fn wait_for_safety(plan: &Plan, event: Event, lease: u64) -> Option<u64> {
         let away = away + u64::from(is_network && reconnects) * RECONNECT_PAUSE.min(away);
         let gap = heartbeat + away + ELECTION_ROUND_TRIPS * plan.longest_round_trip();
         let knows_past = remembers && failover_times(plan).all(|it| gap <= longest_lease_with(it));
+        // That wait begins when the leader's lease has ended.
         let keys = if plan.has_keys() && plan.options.ephemeral && !remembers {
-            EPHEMERAL_WAIT
+            EPHEMERAL_WAIT + bridged
         } else {
             0
         };

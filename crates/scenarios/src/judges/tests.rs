@@ -456,3 +456,9 @@ fn only_a_better_metric_adds_a_hand_over_to_the_floor() {
     plan.options.metrics = false;
     assert_longest_gap(&plan, 5_120, 2_200);
 }
+
+#[test]
+fn the_wait_for_ephemeral_keys_begins_when_the_lease_has_ended() {
+    let plan = stored_plan("wait-for-keys-follows-the-lease");
+    assert_longest_gap(&plan, 5_120, 65_780);
+}
