@@ -59,9 +59,13 @@ impl Court<'_> {
     }
 
     fn delay_beyond_floor(&self, gap: &Range<u64>, span: &Span) -> Option<Delay> {
-        // Until the lease has run out, a gap may still be the first effect of the fault.
+        // Until the lease has run out, a gap may still be the first effect of the fault. A consumer's shows with the next reading.
+        let unseen = self
+            .plan
+            .consumer()
+            .map_or(0, |_| self.plan.reading_interval());
         let is_after_return = span.start + IN_TRANSIT < span.faults_ended
-            && span.faults_ended.max(span.start + span.lease) <= gap.start;
+            && span.faults_ended.max(span.start + span.lease + unseen) <= gap.start;
         let (situation, floor) = match span.phase {
             // Work that had resumed stops again when the machines return.
             Phase::Event(event) if is_after_return && event.target().is_some() => ("return", 0),

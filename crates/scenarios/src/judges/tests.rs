@@ -462,3 +462,22 @@ fn the_wait_for_ephemeral_keys_begins_when_the_lease_has_ended() {
     let plan = stored_plan("wait-for-keys-follows-the-lease");
     assert_longest_gap(&plan, 5_120, 65_780);
 }
+
+#[test]
+fn a_consumer_shows_the_end_of_its_lease_only_with_the_next_reading() {
+    let plan = stored_plan("gap-shows-with-the-next-reading");
+    let stops_at = |at: u64| {
+        let history = History(vec![
+            (0, phase(Phase::Start)),
+            (20_000, phase(Phase::Event(plan.steps[0].event))),
+            (20_000, Fact::Lease(5_000)),
+            (23_000, Fact::FaultsEnded),
+            (at, Fact::Published(1)),
+            (at + 3_000, Fact::Handled(vec![1])),
+            (100_000, phase(Phase::Stop)),
+        ]);
+        Vec::from_iter(judge(&plan, &history).into_iter().map(|it| it.signature))
+    };
+    assert!(stops_at(25_999).is_empty());
+    assert_eq!(stops_at(26_000), ["prompt.consume.return"]);
+}
