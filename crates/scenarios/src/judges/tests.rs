@@ -481,3 +481,21 @@ fn a_consumer_shows_the_end_of_its_lease_only_with_the_next_reading() {
     assert!(stops_at(25_999).is_empty());
     assert_eq!(stops_at(26_000), ["prompt.consume.return"]);
 }
+
+#[test]
+fn only_a_lost_farewell_excuses_a_missing_partner() {
+    let mut plan = stored_plan("crashed-predecessor-stays-missing");
+    let history = History(vec![
+        (0, phase(Phase::Start)),
+        (5_000, Fact::Begun("b".into())),
+        (99_000, health(false, 0)),
+        (100_000, phase(Phase::Stop)),
+    ]);
+    assert!(judge(&plan, &history).is_empty());
+    plan.steps[1].after = None;
+    let findings = judge(&plan, &history);
+    assert_eq!(
+        findings[0].signature,
+        "true-verdict.never-ok.after-new-names"
+    );
+}

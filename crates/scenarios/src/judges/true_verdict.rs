@@ -56,6 +56,7 @@ impl Court<'_> {
         if let Some((false, verdict)) = last
             && self.timeline.is_working()
             && !self.may_need_operator()
+            && !self.may_lose_partner()
         {
             // The verdict has many ways to say that it misses a machine.
             let symptom = match self.plan.events().any(Event::changes_names) {
@@ -67,6 +68,14 @@ impl Court<'_> {
                 format!("all is well, but the verdict is: {verdict}"),
             );
         }
+    }
+
+    /// Whether a fault can keep the old node of a surging rollout from saying farewell to the only other one. That node
+    /// cannot tell this from a pair that has lost a machine, which is not ok.
+    fn may_lose_partner(&self) -> bool {
+        let surges = |it| matches!(it, Event::Rollout { surges: true, .. });
+        let plan = self.plan;
+        plan.round_trips.len() == 1 && plan.has_overlap() && plan.events().any(surges)
     }
 
     /// Returns by how much the oldest waiting message is overdue at this time, if it is.
