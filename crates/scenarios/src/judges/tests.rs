@@ -499,3 +499,17 @@ fn only_a_lost_farewell_excuses_a_missing_partner() {
         "true-verdict.never-ok.after-new-names"
     );
 }
+
+#[test]
+fn a_consumer_may_be_ok_while_it_waits_for_its_first_batch() {
+    let options = Consumer {
+        batch_wait: 1_500,
+        ..Consumer::default()
+    };
+    let is_wrong = |at| {
+        let facts = [(at, health(true, 0)), (60_000, Fact::Handled(vec![3]))];
+        let wrong = "true-verdict.consume.ok-while-stopped".to_owned();
+        consumer_with(options, &[1, 2], &facts).contains(&wrong)
+    };
+    assert!(is_wrong(57_499) && !is_wrong(57_500));
+}

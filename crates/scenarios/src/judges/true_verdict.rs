@@ -8,6 +8,9 @@ impl Court<'_> {
     pub(super) fn true_verdict(&mut self) {
         let mut last = None;
         let end = self.timeline.end;
+        // A consumer that has resumed shows that only with its next batch.
+        let consumer = self.plan.consumer();
+        let unseen = consumer.map_or(0, |it| self.plan.reading_interval() + it.batch_wait);
         for (at, fact) in self.history.0.iter().take_while(|(at, _)| *at < end) {
             let Fact::Health {
                 node,
@@ -24,7 +27,7 @@ impl Court<'_> {
                 .timeline
                 .gaps
                 .iter()
-                .any(|gap| gap.start + LONG <= *at && *at < gap.end);
+                .any(|gap| gap.start + LONG <= *at && *at + unseen < gap.end);
             if *is_ok && is_stopped {
                 self.find(
                     &["true-verdict", self.work(), "ok-while-stopped"],
