@@ -350,9 +350,7 @@ impl<'a> Inbox<'a> {
         let (options, publisher) = (&consumer.options, out.publisher());
         let was_subscribed = publisher.is_resumed() && self.recorded.are_current();
         let has_lost_keys = publisher.is_resumed() && !self.recorded.exist();
-        if has_lost_keys {
-            prepared.use_copies(consumer).await;
-        }
+        prepared.use_copies(consumer, has_lost_keys).await;
         self.has_begun &= publisher.is_resumed();
         let (is_beginning, will) = (options.retained && !self.has_begun, availability(options));
         let subscribing = async {

@@ -39,18 +39,18 @@ impl Prepared {
         })
     }
 
-    /// Continues the attempts from the broker's copies.
-    pub(super) async fn use_copies(&mut self, consumer: &Consumer) {
+    /// Continues the attempts from the broker's copies if the keys were lost. A leader that finds a record uses its copy
+    /// too, so that none outlasts its record.
+    pub(super) async fn use_copies(&mut self, consumer: &Consumer, has_lost_keys: bool) {
+        let use_copy = async |stored: &mut Option<StoredAttempts>| {
+            if let Some(stored) = stored.as_mut().filter(|it| has_lost_keys || it.exists()) {
+                stored.use_copy(consumer).await;
+            }
+        };
         tokio::join!(
-            use_copy(&mut self.attempts, consumer),
-            use_copy(&mut self.retained_attempts, consumer),
+            use_copy(&mut self.attempts),
+            use_copy(&mut self.retained_attempts),
         );
-    }
-}
-
-async fn use_copy(stored: &mut Option<StoredAttempts>, consumer: &Consumer) {
-    if let Some(stored) = stored {
-        stored.use_copy(consumer).await;
     }
 }
 

@@ -4,8 +4,8 @@
 //! does not mark them as redelivered. Instead their key exists from the start of a *pass* over them until its end, and a
 //! leader that finds it records each call.
 //!
-//! Nodes without a lasting disk forget their keys if they all crash. The first leader of each later cluster therefore also
-//! retains a copy at the broker.
+//! Nodes without a lasting disk forget their keys if they all crash. A leader that has lost the keys, or finds a
+//! record, therefore also retains a copy at the broker.
 
 use replica::consumer::{Attempt, Attempts};
 use replica::{Action, KeyRange, Transaction};
@@ -78,6 +78,11 @@ impl StoredAttempts {
             }
             None => serde_json::from_slice(record).ok(),
         });
+    }
+
+    /// Whether the cluster's key holds a record.
+    pub(super) fn exists(&self) -> bool {
+        self.stored.is_some()
     }
 
     /// Continues from the broker's copy and keeps it up to date, unless the broker forbids its topic.
