@@ -18,6 +18,9 @@ use crate::lease_policy::{LeaseChange, LeasePolicy};
 const ROUND_TRIPS_TO_CHOOSE: u32 = 4;
 const ROUND_TRIPS_TO_KEEP: u32 = 3;
 
+/// How long a member that was stopped is expected back. The nodes that a rollout has replaced stay members for good.
+const RESTART_TIME: Duration = Duration::from_secs(10 * 60);
+
 /// What the voters' failover times demand of the lease.
 pub(super) enum FailoverLease {
     /// No voter has a failover time, or the link is too slow for it.
@@ -135,8 +138,10 @@ impl LeasePolicy {
             cx.mode.is_elect() && own.long_lease(Duration::ZERO) > Settings::LONG_LEASE
         })?;
         let members = cx.raft.as_ref()?.configuration().all_members();
-        // The nodes that a rollout has replaced stay members.
-        let members = members.filter(|key| !cx.presence.was_stopped(&cx.display_name(*key), *key));
+        let members = members.filter(|key| {
+            let stopped_at = cx.presence.stopped_at(&cx.display_name(*key), *key);
+            stopped_at.is_none_or(|at| cx.now.since(at) < RESTART_TIME)
+        });
         let asked = members.filter_map(|key| self.lease_asked_by(cx, key));
         let (lease, key) = asked.map(|(lease, _, key)| (lease, key)).min()?;
         (lease < own.lease()).then_some(key)

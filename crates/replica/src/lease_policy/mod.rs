@@ -89,10 +89,11 @@ impl LeasePolicy {
         self.is_program_interested = matches!(interest, Interest::Watching | Interest::Working);
     }
 
-    /// Whether another node would not wait out this one's longest lease, because it has an older release or a shorter
-    /// failover time.
-    pub(crate) fn has_impatient_peer(&self) -> bool {
-        self.older_release.is_some() || self.shorter_failover.is_some()
+    /// How long another node is certain to listen before it leads a new cluster, if that is less than this node's longest
+    /// lease. An older release waits only for the current lease.
+    pub(crate) fn peer_patience(&self) -> Option<Duration> {
+        let by_release = self.older_release.map(|_| Duration::ZERO);
+        by_release.or(self.shorter_failover.map(|_| Settings::LONG_LEASE))
     }
 
     /// Starts a check if one is due: adapts Raft's timers to the link, and warns of settings that are too short.

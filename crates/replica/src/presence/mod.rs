@@ -305,8 +305,13 @@ impl Presence {
 
     /// Whether this node is gone because it was stopped, rather than by a failure.
     pub(crate) fn was_stopped(&self, name: &str, key: NodeKey) -> bool {
-        let ended = self.ended.get(name);
-        ended.is_some_and(|ended| ended.was_stopped && ended.process.0 == key)
+        self.stopped_at(name, key).is_some()
+    }
+
+    /// When this node learned that another one was stopped.
+    pub(crate) fn stopped_at(&self, name: &str, key: NodeKey) -> Option<Time> {
+        let ended = self.ended.get(name)?;
+        ended.stopped_at.filter(|_| ended.process.0 == key)
     }
 
     /// Whether this process has seen any status of a node with this name.
@@ -448,7 +453,7 @@ impl Presence {
     fn on_end(&mut self, end: &Claim, now: Time) {
         let name = &end.node.name;
         let Some(known) = self.nodes.get_mut(name) else {
-            return self.note_end(end, &LiteMap::new());
+            return self.note_end(end, &LiteMap::new(), now);
         };
         known
             .successor
@@ -471,7 +476,7 @@ impl Presence {
             None => {
                 let sessions = std::mem::take(&mut known.said.sessions);
                 self.remove(name);
-                self.note_end(end, &sessions);
+                self.note_end(end, &sessions, now);
             }
             Some(successor) => {
                 // A process that lives proves it as it joins.
@@ -484,13 +489,13 @@ impl Presence {
                 self.succeed(name, successor);
                 self.ask(name, now);
                 // Whatever becomes of the successor: this process has ended.
-                self.note_end(end, &sessions);
+                self.note_end(end, &sessions, now);
             }
         }
     }
 
     /// A process has ended with this session, having had those.
-    fn note_end(&mut self, end: &Claim, sessions: &LiteMap<Link, SeenSession>) {
+    fn note_end(&mut self, end: &Claim, sessions: &LiteMap<Link, SeenSession>, now: Time) {
         let name = &end.node.name;
         if self.ended.len() >= MAX_NODES && !self.ended.contains_key(name) {
             return;
@@ -501,9 +506,11 @@ impl Presence {
         let mut ended = before.unwrap_or(EndedProcess {
             process,
             epochs: LiteMap::new(),
-            was_stopped: false,
+            stopped_at: None,
         });
-        ended.was_stopped |= end.node.role == STOPPED;
+        ended.stopped_at = ended
+            .stopped_at
+            .or((end.node.role == STOPPED).then_some(now));
         let heard = sessions.iter().map(|(link, heard)| (*link, heard.epoch));
         for (link, epoch) in heard.chain([(end.session.link, end.session.epoch)]) {
             let last = ended.epochs.entry(link).or_insert(epoch);
@@ -819,7 +826,7 @@ impl Presence {
                 tracked.was_proved = false;
                 check.asked = 0;
                 // The cluster may still have it that this process is there.
-                self.note_end(&given_up.claim, &given_up.sessions);
+                self.note_end(&given_up.claim, &given_up.sessions, now);
             }
         }
         let asked = check.asked;
@@ -827,7 +834,7 @@ impl Presence {
             // Without a leader the agreed list still has it, and would bring it back.
             let forgotten = self.nodes.get(name).map(|known| known.said.claim.clone())?;
             self.remove(name);
-            self.note_end(&forgotten, &LiteMap::new());
+            self.note_end(&forgotten, &LiteMap::new(), now);
             return None;
         }
         let doublings = asked.saturating_sub(CHECKS).min(8);

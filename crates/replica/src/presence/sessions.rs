@@ -3,7 +3,7 @@
 use litemap::LiteMap;
 use protocol::channel::keys::Incarnation;
 use protocol::channel::link::{Link, Session};
-use raft::NodeKey;
+use raft::{NodeKey, Time};
 
 use crate::presence::status::Claim;
 
@@ -12,8 +12,8 @@ pub(super) struct EndedProcess {
     pub(super) process: (NodeKey, Incarnation),
     /// The last session on each of its links that was heard of.
     pub(super) epochs: LiteMap<Link, u64>,
-    /// It said farewell: it was stopped, and did not fail.
-    pub(super) was_stopped: bool,
+    /// When its farewell arrived, if it was stopped and did not fail.
+    pub(super) stopped_at: Option<Time>,
 }
 
 impl EndedProcess {

@@ -125,11 +125,8 @@ impl Contact {
 
     /// How long a confirmed heartbeat keeps other clusters from leading.
     fn longest_gap(&self, node: &Situation<'_>) -> Duration {
-        // If such a peer creates a cluster, it may listen only for the length of its own lease.
-        match node.has_impatient_peer {
-            true => self.lease(node),
-            false => self.longest_lease,
-        }
+        let patience = node.peer_patience.unwrap_or(self.longest_lease);
+        patience.clamp(self.lease(node), self.longest_lease)
     }
 
     /// The newest heartbeat that a lease may count from.

@@ -46,8 +46,8 @@ pub(crate) struct Situation<'a> {
     pub(crate) presence: &'a Presence,
     pub(crate) agreed: &'a Agreed,
     pub(crate) is_led: bool,
-    /// Another node would not wait out this one's longest lease: it has an older release, or a shorter failover time.
-    pub(crate) has_impatient_peer: bool,
+    /// See `LeasePolicy::peer_patience`.
+    pub(crate) peer_patience: Option<Duration>,
     pub(crate) leaderless_since: Option<Time>,
     /// Until when a caller in this process may count on a lease, which this node's log may lack.
     pub(crate) leased_until: Time,

@@ -268,14 +268,31 @@ fn a_member_with_a_shorter_failover_time_is_named_and_never_leads_beside_a_stall
     let is_warning = |it: &&Event| matches!(it, Event::ShorterFailover { node } if node == "b");
     assert_eq!(events(&fleet).filter(is_warning).count(), 1);
     assert_eq!(lease(&fleet), SECOND);
-    stall(&mut fleet, &["a"], 14 * SECOND);
-    fleet.run(2);
+    stall(&mut fleet, &["a"], 17 * SECOND);
+    fleet.run(6);
     fleet.world.forget_retained();
     fleet.start("b");
-    fleet.run(11);
+    fleet.run(10);
     assert_eq!(fleet.leaders(), ["b"]);
     fleet.run(60);
     assert_eq!(fleet.leaders().len(), 1);
+}
+
+#[test]
+fn a_stopped_member_with_a_shorter_failover_time_limits_the_lease_for_ten_minutes() {
+    let configure = |config: &mut Config| match config.name.as_str() {
+        "a" => with_failover(config, 30),
+        _ => elect(config),
+    };
+    let mut fleet = settled(configure, 2, 1);
+    let b = crate::Name::new("b").unwrap();
+    fleet.world.step(&b, vec![crate::Input::Leave]);
+    fleet.run(3);
+    fleet.world.kill("b");
+    fleet.run(580);
+    assert_eq!(lease(&fleet), SECOND);
+    fleet.run(40);
+    assert!(lease(&fleet) > Settings::LONG_LEASE);
 }
 
 /// It would otherwise renew locks that the other node's new cluster grants again.
