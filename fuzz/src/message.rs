@@ -42,6 +42,7 @@ pub fn message(reader: &mut Reader<'_>, term: Term) -> Message {
             match_index: Index(reader.number()),
             clock: raft::Time(0),
 released: None,
+vouches: false,
         }),
         6 => Body::Reject(Reject {
             round: Round(reader.number()),
@@ -75,6 +76,7 @@ pub fn answer(message: &Message) -> Option<Message> {
                 .map_or(append.prev.index, |entry| entry.index),
             clock: raft::Time(0),
 released: None,
+vouches: false,
         }),
         Body::SnapshotChunk(chunk) => Body::SnapshotProgress(SnapshotProgress {
             round: chunk.round,

@@ -13,7 +13,7 @@
 
 use std::time::Duration;
 
-use crate::id::{LeaseEpoch, Time};
+use crate::id::{Index, LeaseEpoch, Time};
 use crate::raft::{Raft, State};
 
 /// What this node knows of the leases that it has confirmed or held.
@@ -25,7 +25,9 @@ pub(crate) struct EarlierLeases {
     ended: Option<LeaseEpoch>,
     /// Whether the work of that epoch has stopped.
     is_released: bool,
-    /// When a leader was first told so.
+    /// If the entry that opened that epoch was not committed: its index, and the epoch that this node had released before.
+    fallback: Option<(Index, LeaseEpoch)>,
+    /// When a leader was first told of a release.
     told_at: Option<Time>,
     /// This node has voted for another since. If a voter's disk has gone back, that one may lead without its knowledge.
     pub(crate) has_voted: bool,
@@ -40,6 +42,7 @@ impl EarlierLeases {
             renewed_at: now,
             ended: None,
             is_released: false,
+            fallback: None,
             told_at: None,
             has_voted: false,
             is_taking_over: false,
@@ -79,8 +82,14 @@ impl Raft {
 
     /// Must be called before this node stops leading.
     pub(crate) fn end_own_lease(&mut self) {
+        let opened = match &self.state {
+            State::Leader(it) => Some(it.epoch_opened).filter(|it| *it > self.commit_index),
+            _ => None,
+        };
+        let before = &self.earlier_leases;
         self.earlier_leases = EarlierLeases {
             ended: self.last_exclusive_epoch(),
+            fallback: opened.zip(before.ended.filter(|_| before.is_released)),
             ..EarlierLeases::unknown(self.now)
         };
     }
@@ -98,6 +107,11 @@ impl Raft {
         let leases = &mut self.earlier_leases;
         let epoch = leases.ended.filter(|_| leases.is_released)?;
         let told_at = *leases.told_at.get_or_insert(self.now);
+        // A successor whose log lacks that epoch waits for the one before.
+        let epoch = match leases.fallback {
+            Some((opened, earlier)) if self.log.term_at(opened) != Some(epoch.term) => earlier,
+            _ => epoch,
+        };
         (self.now < told_at + self.lease_wait()).then_some(epoch)
     }
 
@@ -143,7 +157,7 @@ mod tests {
     use crate::configuration::Settings;
     use crate::effect::{Effect, Input};
     use crate::fixture::formed;
-    use crate::id::{Index, NodeKey, PersistSeq, Round, SessionId, StreamId, Term};
+    use crate::id::{NodeKey, PersistSeq, Round, SessionId, StreamId, Term};
     use crate::message::{Acknowledge, Append, Body, Message, Vote, VoteRequest};
     use crate::raft::Options;
     use crate::sessions::Sessions;
@@ -221,6 +235,7 @@ mod tests {
             match_index: Index(1),
             clock: Time(0),
             released: Some(epoch),
+            vouches: false,
         };
         hear(raft, raft.term().0, Body::Acknowledge(acknowledge));
     }

@@ -310,6 +310,7 @@ impl Raft {
                 match_index,
                 clock: self.now,
                 released,
+                vouches: false,
             }),
         );
     }

@@ -901,6 +901,7 @@ mod tests {
             match_index: Index(match_index),
             clock: Time(0),
             released: None,
+            vouches: false,
         };
         hear(raft, Term(2), Body::Acknowledge(acknowledge));
     }
@@ -998,6 +999,7 @@ mod tests {
                             match_index,
                             clock: now,
                             released: None,
+                            vouches: false,
                         });
                         let message = Message { term, body };
                         raft.step(Input::Message { from, message }, now);
@@ -1082,6 +1084,7 @@ mod tests {
                 match_index: Index(2),
                 clock: Time(clock),
                 released: None,
+                vouches: false,
             };
             hear(raft, Term(2), Body::Acknowledge(acknowledge));
             leadership(raft).clock(PEER)

@@ -165,6 +165,9 @@ pub struct Acknowledge {
     /// An epoch in which the sender was the exclusive leader, and whose work has stopped.
     #[n(4)]
     pub released: Option<LeaseEpoch>,
+    /// That leader also knows that no other cluster has a leader. Raft neither sets nor reads this.
+    #[cbor(n(5), with = "crate::codec::unless_default", has_nil)]
+    pub vouches: bool,
 }
 
 /// Reports a gap or a conflict, with a hint where the logs may still agree.

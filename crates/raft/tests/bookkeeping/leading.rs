@@ -525,6 +525,7 @@ impl Pair {
             match_index,
             clock: Time(0),
             released: None,
+            vouches: false,
         };
         let too_much = match_index > self.twin.sent();
         if !too_much && self.twin.is_member(from) {

@@ -142,6 +142,7 @@ impl Receiver {
             match_index,
             clock: Time(0),
             released: None,
+            vouches: false,
         })
     }
 
@@ -371,6 +372,7 @@ impl Pair {
             match_index,
             clock: Time(0),
             released: None,
+            vouches: false,
         });
         Input::Message {
             from: FAITHFUL,
@@ -740,6 +742,7 @@ impl Pair {
             match_index: Index(match_index),
             clock: Time(0),
             released: None,
+            vouches: false,
         });
         self.ledger.answer(body.clone());
         self.hear(self.to, Term(8), body);
@@ -837,6 +840,7 @@ fn streams_are_bounded_and_voters_come_first() {
             match_index: Index(match_index),
             clock: Time(0),
             released: None,
+            vouches: false,
         })
     };
     let none = StreamId(0);

@@ -156,6 +156,7 @@ fn message(dice: &mut Dice, term: Term) -> Message {
             match_index: Index(number(dice)),
             clock: Time(0),
             released: None,
+            vouches: false,
         }),
         8 => Body::Reject(Reject {
             round,

@@ -167,15 +167,11 @@ impl Replica {
                 self.cx.endpoint.broadcast(&Body::Consensus(message, None));
             }
             raft::Effect::Send { to, mut message } => {
-                // With `elect`, a release also vouches that no other cluster has a leader.
-                if let raft::message::Body::Acknowledge(it) = &mut message.body {
-                    let has_right = || {
-                        self.resumption()
-                            .right
-                            .is_some_and(|(_, until)| self.cx.now < until)
-                    };
-                    it.released
-                        .take_if(|_| self.cx.mode.is_elect() && !has_right());
+                if let raft::message::Body::Acknowledge(it) = &mut message.body
+                    && it.released.is_some()
+                {
+                    let right = self.resumption().right;
+                    it.vouches = right.is_some_and(|(_, until)| self.cx.now < until);
                 }
                 if matches!(&message.body, raft::message::Body::TimeoutNow(it) if it.released.is_some())
                 {

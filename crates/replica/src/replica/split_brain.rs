@@ -39,7 +39,7 @@ macro_rules! situation {
             presence: &$node.cx.presence,
             agreed: $node.roll_call.agreed(),
             is_led: $node.cx.is_led(),
-            has_impatient_peer: $node.lease_policy.has_impatient_peer(),
+            peer_patience: $node.lease_policy.peer_patience(),
             leaderless_since: $node.duplicates.leaderless_since(),
             leased_until: $node.cx.leased_until,
             applied_term: $node.cx.consensus.applied_term,
@@ -130,7 +130,7 @@ impl Replica {
                 .on_lease_released(request.clock, self.cx.now);
         }
         // An acknowledgement of this term answers a message that was sent after the election.
-        if matches!(&message.body, Consensus::Acknowledge(it) if it.released.is_some())
+        if matches!(&message.body, Consensus::Acknowledge(it) if it.vouches)
             && self.cx.leads()
             && message.term == self.cx.term()
             && !self.split_brain.is_foreign(process.0)

@@ -410,6 +410,7 @@ fn bodies() -> Vec<(&'static str, Body)> {
                 match_index: Index(1_003),
                 clock: Time(0),
                 released: None,
+                vouches: false,
             })),
         ),
         (
@@ -521,6 +522,7 @@ fn bodies() -> Vec<(&'static str, Body)> {
                 match_index: Index(1_003),
                 clock: Time(123_456_789_000),
                 released: None,
+                vouches: false,
             })),
         ),
         ("lease-epoch", append(vec![Payload::LeaseEpoch(1)])),

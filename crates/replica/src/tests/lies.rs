@@ -100,6 +100,7 @@ fn the_cluster_survives_lies() {
             match_index: Index(match_index),
             clock: raft::Time(0),
             released: None,
+            vouches: false,
         })
     };
     for match_index in [last + 1, last + 1_000, MAX - 1, MAX] {
@@ -479,6 +480,7 @@ fn raft_body() -> BoxedStrategy<Raft> {
             match_index: Index(index),
             clock: raft::Time(0),
 released: None,
+vouches: false,
         })),
         3 => (number(), number(), position()).prop_map(|(round, stream, hint)| {
             let (round, stream) = (Round(round), StreamId(stream));
