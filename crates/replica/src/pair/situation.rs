@@ -90,10 +90,11 @@ impl Situation<'_> {
 
     /// Whether a node of `elect` has given up its vote and shut down. In a rollout it does not come back.
     ///
-    /// The broker may have lost the farewell, so a node of which nothing is known counts as shut down too.
+    /// The broker may have lost the farewell, so without keys a node of which nothing is known counts as shut down too.
     pub(super) fn has_left(&self, key: NodeKey, name: &Name) -> bool {
         let is_unknown = !self.presence.knows(name) && self.peers.tiebreaker(key).is_none();
-        let is_stopped = is_unknown || self.presence.was_stopped(name.as_str(), key);
+        let is_stopped =
+            is_unknown && !self.cluster_has_keys() || self.presence.was_stopped(name.as_str(), key);
         self.mode.is_elect() && !self.is_voter(key) && is_stopped
     }
 

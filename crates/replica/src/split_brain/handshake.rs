@@ -196,6 +196,7 @@ impl SplitBrain {
     pub(super) fn have_claims_ended(&self, node: &Situation<'_>) -> bool {
         match self.handshake.stance {
             _ if node.may_resume => false,
+            _ if self.retirement.is_committed => true,
             Stance::Yields { term, since } if node.leads() && term == node.term() => {
                 let is_applied = node.applied_term == term && node.store.applied() >= since;
                 // A leader that was replaced knows nothing of its successor's claims.
@@ -450,8 +451,8 @@ impl SplitBrain {
     /// Tells foreign nodes, callers and operators what has changed in this step.
     pub(crate) fn announce_stance(&mut self, node: &Situation<'_>, nonces: &mut Nonces) {
         self.handshake.outdated = (node.store.token_floor(), self.has_outdated_claims(node));
-        // The last echo of a cluster that has ended stays true, even if its leader steps down before it stops.
-        if !node.is_running || self.is_retiring() && !node.leads() {
+        // The leader's echo speaks for all nodes of a cluster that has ended, also if it steps down before it stops.
+        if !node.is_running || self.retirement.is_committed && !node.leads() {
             return;
         }
         self.take_stance(node, nonces);

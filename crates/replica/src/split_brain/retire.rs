@@ -76,6 +76,8 @@ pub(super) struct Retirement {
     propose_at: Time,
     /// The end is decided: the node of the other cluster, and when this node stops.
     decided: Option<(Name, Time)>,
+    /// The log has ended the whole cluster, which it does only once no claim is left.
+    pub(super) is_committed: bool,
 }
 
 impl Retirement {
@@ -314,6 +316,7 @@ impl SplitBrain {
             Duration::ZERO
         };
         self.retirement.decided = Some((other, node.now + lingers));
+        self.retirement.is_committed = true;
     }
 
     /// The last of a step.

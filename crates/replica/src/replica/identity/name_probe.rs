@@ -249,7 +249,7 @@ impl Replica {
             let mut until = self.cx.now + PROBE_TIME.max(3 * round_trip);
             // This process had the name a moment ago, so it goes on as after a reconnect.
             if self.duplicates.has_predecessor() {
-                self.await_namesakes(true);
+                self.await_namesakes(false);
                 until = self.cx.now;
             }
             self.cx.phase = Phase::Probing { since, until };
