@@ -72,7 +72,13 @@ pub(crate) fn floor(plan: &Plan, event: Event, lease: u64) -> Option<u64> {
     let hits_leader = event.target() == Some(Target::Leader);
     let hands_back = plan.options.metrics && plan.round_trips.len() > 1 && hits_leader;
     let hand_back = u64::from(hands_back) * HAND_OVER_ROUND_TRIPS * plan.longest_round_trip();
-    Some(wait_for_safety(plan, event, lease)? + hand_back)
+    Some(wait_for_safety(plan, event, lease)? + hand_back + session_time(plan))
+}
+
+/// Returns how long a consumer takes to connect and subscribe. It must not begin before its node leads, because the broker
+/// would close its predecessor's connection.
+fn session_time(plan: &Plan) -> u64 {
+    plan.consumer().map_or(0, |_| 3 * plan.longest_round_trip())
 }
 
 fn wait_for_safety(plan: &Plan, event: Event, lease: u64) -> Option<u64> {

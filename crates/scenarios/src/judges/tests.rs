@@ -303,6 +303,7 @@ fn only_the_silent_standby_of_a_pair_may_hold_up_a_consumer_with_keys() {
             ..Consumer::default()
         }));
         plan.round_trips = vec![80; nodes];
+        let expected = expected + 3 * 80;
         assert_eq!(floor(&plan, event, 5_000), Some(expected), "{event:?}");
     }
 }
