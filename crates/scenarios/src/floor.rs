@@ -30,6 +30,9 @@ const START_ROUND_TRIPS: u64 = 7;
 /// The round trips from then on until a heartbeat is confirmed: a handshake, a pre-vote, a vote and the first entry.
 const ELECTION_ROUND_TRIPS: u64 = 9;
 
+/// The round trips from the last heartbeat before a silence until a probe has confirmed the first after it.
+const RESUME_ROUND_TRIPS: u64 = 6;
+
 /// The round trips that a site may take for a change of its leader.
 const HAND_OVER_ROUND_TRIPS: u64 = 10;
 
@@ -142,7 +145,11 @@ fn wait_for_safety(plan: &Plan, event: Event, lease: u64) -> Option<u64> {
     }
     let is_silent = is_network || matches!(event, Event::PowerCut { .. });
     let blocks_commits = is_silent && nodes == 2 && plan.has_keys() && plan.consumer().is_some();
+    // A distant leader is back before its standbys have missed it, but too late to keep its right to lead.
+    let gap = heartbeat + away + RESUME_ROUND_TRIPS * plan.longest_round_trip();
+    let is_too_late = matches!(event, Event::Silence { .. }) && away < lease && gap > longest;
     Some(match (hits_leader, remembers) {
+        (true, _) if is_too_late => away + longest,
         (false, _) if blocks_commits => lease.min(away),
         (false, _) if is_silent && nodes >= 3 && 2 * hit >= nodes => {
             away.min(keep_alive(plan) * 3 / 2).saturating_sub(bridged)

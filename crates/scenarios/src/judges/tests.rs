@@ -514,3 +514,12 @@ fn a_consumer_may_be_ok_while_it_waits_for_its_first_batch() {
     };
     assert!(is_wrong(57_499) && !is_wrong(57_500));
 }
+
+#[test]
+fn only_a_distant_leader_loses_its_right_to_a_silent_connection() {
+    let mut plan = stored_plan("distant-leader-is-back-too-late");
+    plan.work = Work::Lead { stores_key: false };
+    assert_longest_gap(&plan, 5_120, 8_120);
+    plan.round_trips.fill(80);
+    assert_longest_gap(&plan, 5_120, 3_000);
+}
