@@ -202,14 +202,20 @@ impl Plan {
     }
 
     /// Returns a plan of only this step, with the options that earlier rollouts have left.
+    ///
+    /// A node that was stopped may return with a shorter failover time. A further step stands for that.
     pub(crate) fn at_step(&self, index: usize) -> Plan {
         let mut plan = self.clone();
-        for event in self.events().take(index) {
-            if let Event::Rollout { failover, .. } = event {
-                plan.options.failover = failover;
+        plan.steps = vec![self.steps[index]];
+        for mut step in self.steps[..index].iter().copied() {
+            let leaves_nodes = step.event.changes_names();
+            if let Event::Rollout { failover, .. } = &mut step.event {
+                std::mem::swap(failover, &mut plan.options.failover);
+                if leaves_nodes && *failover < plan.options.failover {
+                    plan.steps.push(step);
+                }
             }
         }
-        plan.steps = vec![self.steps[index]];
         plan
     }
 

@@ -523,3 +523,14 @@ fn only_a_distant_leader_loses_its_right_to_a_silent_connection() {
     plan.round_trips.fill(80);
     assert_longest_gap(&plan, 5_120, 3_000);
 }
+
+#[test]
+fn a_replaced_node_with_a_shorter_failover_time_shortens_the_right() {
+    let mut plan = stored_plan("stopped-node-shortens-the-right");
+    let outage = plan.steps[1].event;
+    assert_eq!(floor(&plan.at_step(1), outage, 1_000), Some(23_400));
+    if let Event::Rollout { new_names, .. } = &mut plan.steps[0].event {
+        *new_names = false;
+    }
+    assert_eq!(floor(&plan.at_step(1), outage, 1_000), Some(5_400));
+}
