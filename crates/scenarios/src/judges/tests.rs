@@ -534,3 +534,17 @@ fn a_replaced_node_with_a_shorter_failover_time_shortens_the_right() {
     }
     assert_eq!(floor(&plan.at_step(1), outage, 1_000), Some(5_400));
 }
+
+#[test]
+fn a_lost_farewell_leaves_a_partner_missing_only_with_keys() {
+    let mut plan = stored_plan("keys-keep-a-partner-missing");
+    let history = History(vec![
+        (0, phase(Phase::Start)),
+        (5_000, Fact::Begun("b".into())),
+        (99_000, health(false, 0)),
+        (100_000, phase(Phase::Stop)),
+    ]);
+    assert!(judge(&plan, &history).is_empty());
+    plan.work = Work::Lead { stores_key: false };
+    assert_eq!(judge(&plan, &history).len(), 1);
+}

@@ -78,7 +78,17 @@ impl Court<'_> {
     fn may_lose_partner(&self) -> bool {
         let surges = |it| matches!(it, Event::Rollout { surges: true, .. });
         let plan = self.plan;
-        plan.round_trips.len() == 1 && plan.has_overlap() && plan.events().any(surges)
+        let wipes = |it| {
+            matches!(
+                it,
+                Event::BrokerAway {
+                    keeps_data: false,
+                    ..
+                }
+            )
+        };
+        let may_lose_farewell = plan.has_overlap() || plan.has_keys() && plan.events().any(wipes);
+        plan.round_trips.len() == 1 && may_lose_farewell && plan.events().any(surges)
     }
 
     /// Returns by how much the oldest waiting message is overdue at this time, if it is.
