@@ -111,6 +111,10 @@ impl Court<'_> {
                     has_report |= *lost > 0;
                     has_counted_letters |= *dead_letters > 0;
                 }
+                // Another fault may end the cluster, and its count with it, before a probe has seen that.
+                Fact::Log { message, .. } if self.plan.has_overlap() => {
+                    has_counted_letters |= message.contains("gave up the message");
+                }
                 Fact::Counted(sum) => counted = Some(*sum),
                 _ => {}
             }

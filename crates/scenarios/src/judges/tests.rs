@@ -548,3 +548,25 @@ fn a_lost_farewell_leaves_a_partner_missing_only_with_keys() {
     plan.work = Work::Lead { stores_key: false };
     assert_eq!(judge(&plan, &history).len(), 1);
 }
+
+#[test]
+fn a_warning_reports_a_dead_letter_only_if_another_fault_may_hide_its_count() {
+    let mut plan = stored_plan("count-ends-before-a-probe");
+    let warning = Fact::Log {
+        node: "a".into(),
+        is_warning: true,
+        message: "gave up the message on \"devices/2\"".into(),
+    };
+    let is_lost = |plan: &Plan, report: Option<Fact>| {
+        let facts = [
+            Fact::Published(2),
+            Fact::Received(vec![2]),
+            Fact::Handled(vec![3]),
+        ];
+        let history = History((0..).zip(facts.into_iter().chain(report)).collect());
+        !judge(plan, &history).is_empty()
+    };
+    assert!(is_lost(&plan, None) && !is_lost(&plan, Some(warning.clone())));
+    plan.steps.truncate(1);
+    assert!(is_lost(&plan, Some(warning)));
+}
