@@ -47,6 +47,8 @@ pub(crate) struct Election {
     started_at: Option<Time>,
     /// This node's previous process was the last leader in its log.
     was_last_leader: bool,
+    /// The last term in which this node stepped down for lack of a quorum.
+    pub(crate) lost_quorum_in: Option<Term>,
     /// The leader's own will was seen: no pre-vote is needed.
     without_pre_vote: bool,
     /// The sessions whose end was last believed. If their leader lives after all, a repeated will is

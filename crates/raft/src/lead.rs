@@ -501,7 +501,7 @@ impl Raft {
 
     pub(crate) fn on_acknowledge(&mut self, from: NodeKey, acknowledge: Acknowledge) {
         let State::Leader(leadership) = &self.state else {
-            return;
+            return self.on_late_answer();
         };
         if acknowledge.match_index > leadership.sent {
             let match_index = acknowledge.match_index;
@@ -623,6 +623,7 @@ impl Raft {
             self.probe_if_silent(self.quorum_confirmed_at(leadership));
         }
         if self.has_lost_quorum() {
+            self.election.lost_quorum_in = Some(self.term());
             return self.become_follower();
         }
         let State::Leader(leadership) = &mut self.state else {

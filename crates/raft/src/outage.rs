@@ -51,6 +51,15 @@ impl Raft {
         }
     }
 
+    /// A follower answers a heartbeat that its link has held back, after this node has stepped down. It would now wait for
+    /// this node for a whole election timeout, so this node takes over from itself.
+    pub(crate) fn on_late_answer(&mut self) {
+        let has_stepped_down = self.election.lost_quorum_in == Some(self.term());
+        if has_stepped_down && self.rides_out_outages() && self.may_campaign() {
+            self.campaign(true, None);
+        }
+    }
+
     /// Whether this leader has lost its broker since a quorum last confirmed it.
     pub(crate) fn is_recovering(&self) -> bool {
         let State::Leader(leadership) = &self.state else {
