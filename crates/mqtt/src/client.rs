@@ -229,7 +229,7 @@ impl Publisher {
     }
 
     /// Waits until the broker has accepted all that was published in this persistent session, and all PUBACKs are on
-    /// their way. Returns false if the connection ends first. Only one task may wait at a time.
+    /// their way. Returns false if the connection ends first.
     pub async fn settled(&self) -> bool {
         self.push_ack(None);
         let mut done = self.link.done.subscribe();
@@ -239,6 +239,7 @@ impl Publisher {
                 _ = done.wait_for(|done| *done) => return false,
             }
         }
+        self.link.acks.wake_next();
         true
     }
 
@@ -455,7 +456,7 @@ impl Publisher {
         self.queue().is_empty() && self.link.wanted.is_settled()
     }
 
-    /// Waits for [`Publisher::is_flushed`]. Only one task may wait at a time. Safe to cancel.
+    /// Waits for [`Publisher::is_flushed`]. Safe to cancel.
     pub async fn flushed(&self) {
         while !self.is_flushed() {
             select! {
@@ -463,6 +464,7 @@ impl Publisher {
                 () = self.link.wanted.settled() => {}
             }
         }
+        self.queue().wake_next();
     }
 
     /// How many messages wait in the queue of this handle, in the background or not, and what they take of it in

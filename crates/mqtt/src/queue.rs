@@ -148,6 +148,11 @@ impl<T: Weight> Queue<T> {
         self.has_room.notified().await;
     }
 
+    /// Passes a wake-up of [`Queue::popped`] on, since a pop wakes only one of those that wait.
+    pub(crate) fn wake_next(&self) {
+        self.has_room.notify_one();
+    }
+
     pub(crate) fn is_empty(&self) -> bool {
         self.state().items.is_empty()
     }

@@ -168,3 +168,24 @@ async fn a_failed_subscription_lowers_the_qos_for_one_session() {
         }
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn one_answer_ends_all_waits_for_it() {
+    let (mut broker, options) = Played::start();
+    let mut client = start(options, "client", &[]);
+    broker.accept(&[]).await;
+    client.connected().await;
+    let publisher = &client.publisher;
+    let filter = ("a".to_owned(), Qos::AtLeastOnce);
+    publisher.subscribe([filter]).unwrap();
+    let all = async {
+        tokio::join!(
+            publisher.flushed(),
+            publisher.flushed(),
+            publisher.flushed(),
+            broker.subscription(1)
+        )
+    };
+    let limit = std::time::Duration::from_secs(1);
+    timeout(limit, all).await.expect("no wait is forgotten");
+}
