@@ -121,7 +121,7 @@ impl SplitBrain {
             self.handshake_deadline(node).filter(|_| node.is_running),
             self.peer_deadline(node),
             self.retirement_deadline(node),
-            self.refounding.due.filter(|_| !self.is_retiring()),
+            self.refounding_deadline(node),
             self.contact_deadline(node),
         ];
         deadlines.into_iter().flatten().min()

@@ -55,7 +55,7 @@ pub(super) struct Refounding {
     /// The last term in which this node, as leader, has looked at the terms of all others.
     led_in: Option<Term>,
     /// When to give the cluster up if its majority stays lost.
-    pub(super) due: Option<Time>,
+    due: Option<Time>,
 }
 
 struct Birth {
@@ -184,6 +184,16 @@ impl SplitBrain {
         if self.have_claims_run_out(node) && self.give_notice(node) {
             self.retire_now(node, node.name.clone());
         }
+    }
+
+    pub(super) fn refounding_deadline(&self, node: &Situation<'_>) -> Option<Time> {
+        // Raft forgets a silent leader only after this part has had its turn, and a node without a vote has no other timer.
+        let is_news = || node.mode.is_elect() && !node.is_led && self.may_refound(node);
+        let due = self
+            .refounding
+            .due
+            .or_else(|| is_news().then_some(node.now));
+        due.filter(|_| !self.is_retiring())
     }
 
     /// Whether this node has started with a cluster without keys, which one with keys has replaced meanwhile.

@@ -189,6 +189,27 @@ async fn the_last_node_of_two_reports_that_it_has_lost_the_broker() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_node_without_a_vote_leads_after_its_leader_has_died_during_an_outage() {
+    let mut cluster = electing(&NAMES[..2], identity).await;
+    let last = cluster.node("gw-1");
+    let connection = last.presence_manager().watch_connection();
+    let is_ready = || last.is_leader() && last.status().pair.is_some_and(|it| it.is_ready);
+    within(SOON, cluster.wait_until(is_ready)).await;
+    cluster.cut_off("gw-1");
+    within(SOON, cluster.wait_until(|| !*connection.borrow())).await;
+    cluster.reconnect("gw-1");
+    // The stall has lengthened the lease, so this node forgets its leader only after the next reconnect.
+    let is_long = || last.status().lease > Some(Duration::from_secs(5));
+    let is_learner = || last.status().voters == ["gw-2"] && is_long();
+    within(SOON, cluster.wait_until(is_learner)).await;
+    cluster.cut_off("gw-1");
+    within(SOON, cluster.wait_until(|| !*connection.borrow())).await;
+    cluster.kill("gw-2");
+    cluster.reconnect("gw-1");
+    within(SOON, cluster.wait_until(|| last.is_leader())).await;
+}
+
 /// A node's program, which begins without work.
 struct Program {
     node: RaftNode,
