@@ -77,7 +77,8 @@ impl Consumer {
             old
         });
         let old = first.await.ok().flatten();
-        match retain {
+        // A program may exit right after it has removed a consumer.
+        match retain && payload.is_empty() {
             true => publisher.disconnect().await,
             false => close((publisher, events)),
         }
