@@ -260,7 +260,13 @@ impl SplitBrain {
             reconnected_at,
             ..
         } = self.refounding;
-        let since = contact_at.max(started_at.unwrap_or_default());
+        // Where heartbeats are rare, the voters may have run for seconds after the last one.
+        let usual = raft::Options::default().heartbeat_interval;
+        let interval = node.raft.map_or(usual, Raft::heartbeat_interval);
+        let failed_at = majority_lost_at.min(contact_at + interval.saturating_sub(usual));
+        let since = contact_at
+            .max(failed_at)
+            .max(started_at.unwrap_or_default());
         let since = since.max(node.presence.rush.answered_at);
         let restarted = since + restart;
         let reconnected = reconnected_at.map_or(restarted, |at| {
