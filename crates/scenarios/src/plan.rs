@@ -203,7 +203,8 @@ impl Plan {
 
     /// Returns a plan of only this step, with the options that earlier rollouts have left.
     ///
-    /// A node that was stopped may return with a shorter failover time. A further step stands for that.
+    /// A node that was stopped may return with its earlier failover time, which the others still allow for. A further
+    /// step stands for that.
     pub(crate) fn at_step(&self, index: usize) -> Plan {
         let mut plan = self.clone();
         plan.steps = vec![self.steps[index]];
@@ -211,7 +212,7 @@ impl Plan {
             let leaves_nodes = step.event.changes_names();
             if let Event::Rollout { failover, .. } = &mut step.event {
                 std::mem::swap(failover, &mut plan.options.failover);
-                if leaves_nodes && *failover < plan.options.failover {
+                if leaves_nodes || *failover > plan.options.failover {
                     plan.steps.push(step);
                 }
             }

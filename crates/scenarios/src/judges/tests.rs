@@ -570,3 +570,12 @@ fn a_warning_reports_a_dead_letter_only_if_another_fault_may_hide_its_count() {
     plan.steps.truncate(1);
     assert!(is_lost(&plan, Some(warning)));
 }
+
+#[test]
+fn only_an_earlier_failover_time_lengthens_the_wait() {
+    let mut plan = stored_plan("longer-lease-is-remembered");
+    let outage = plan.steps[1].event;
+    assert_eq!(floor(&plan.at_step(1), outage, 5_120), Some(19_280));
+    plan.options.failover = None;
+    assert_eq!(floor(&plan.at_step(1), outage, 5_120), Some(6_400));
+}
