@@ -31,6 +31,8 @@ pub(super) struct Conduct {
     pub(super) begun: [u64; 3],
     /// Which nodes the leader of which term asked to take over, with which logs and when by their clocks.
     handed: BTreeMap<(NodeKey, Term), Vec<TimeoutNow>>,
+    /// The last term that each node has led.
+    pub(super) led: BTreeMap<NodeKey, Term>,
     /// The epochs that were released to the leader of a term after its election.
     released_late: BTreeMap<(NodeKey, Term), BTreeSet<LeaseEpoch>>,
     /// Lease epochs that were given up for that.
@@ -155,7 +157,7 @@ impl Conduct {
     }
 
     /// A node asks for votes as one that the leader wants to take over. It is that only with the
-    /// log that the leader knew of, and within an election timeout.
+    /// log that the leader knew of, and within an election timeout. The leader itself may succeed itself.
     fn takes_over(&self, at: At, key: NodeKey, term: Term) {
         let before = Term(term.0 - 1);
         let stood = self.stood.get(&key).filter(|stood| stood.term == term);
@@ -170,7 +172,11 @@ impl Conduct {
             .handed
             .get(&(key, before))
             .map_or(&[][..], Vec::as_slice);
-        if !handed.iter().any(wanted) && !stood.is_some_and(|stood| stood.skips_terms) {
+        let was_leader = self.led.get(&key) == Some(&before);
+        if !handed.iter().any(wanted)
+            && !was_leader
+            && !stood.is_some_and(|stood| stood.skips_terms)
+        {
             at.broken(
                 Checker::TakeOver,
                 format_args!(

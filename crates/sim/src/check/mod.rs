@@ -400,6 +400,7 @@ impl Judge {
                 self.logs.leads(at, key, term, held, last);
                 self.votes.elect(at, key, term, &configuration);
                 self.claims.won(term, won);
+                self.conduct.led.insert(key, term);
             }
             Fact::WonAndLeft { term, won } => self.claims.won_and_left(term, won),
             Fact::Proposes(proposal) => members::proposes(at, &proposal),
