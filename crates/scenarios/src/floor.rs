@@ -80,7 +80,7 @@ pub(crate) fn floor(plan: &Plan, event: Event, lease: u64) -> Option<u64> {
 
 /// Returns how long a consumer takes to connect and subscribe. It must not begin before its node leads, because the broker
 /// would close its predecessor's connection.
-fn session_time(plan: &Plan) -> u64 {
+pub(crate) fn session_time(plan: &Plan) -> u64 {
     plan.consumer().map_or(0, |_| 3 * plan.longest_round_trip())
 }
 

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use super::{Court, Span};
-use crate::floor::{allowance, floor, longest_lease, loose_bound};
+use crate::floor::{allowance, floor, longest_lease, loose_bound, session_time};
 use crate::history::{Fact, Phase};
 use crate::plan::{Event, Target};
 
@@ -68,7 +68,9 @@ impl Court<'_> {
             && span.faults_ended.max(span.start + span.lease + unseen) <= gap.start;
         let (situation, floor) = match span.phase {
             // Work that had resumed stops again when the machines return.
-            Phase::Event(event) if is_after_return && event.target().is_some() => ("return", 0),
+            Phase::Event(event) if is_after_return && event.target().is_some() => {
+                ("return", session_time(self.plan))
+            }
             Phase::Event(event) => (
                 situation(event, self.plan.round_trips.len()),
                 floor(&self.plan.at_step(span.step), event, span.lease)?,
