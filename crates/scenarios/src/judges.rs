@@ -84,6 +84,8 @@ pub(crate) fn judge(plan: &Plan, history: &History) -> Vec<Finding> {
 
 fn spans(plan: &Plan, history: &History) -> Vec<Span> {
     let mut spans: Vec<Span> = Vec::new();
+    // A handler may keep crashing its process after the faults have ended. A new process has to listen first.
+    let mut settled_at = 0;
     for (at, fact) in &history.0 {
         // The spans are the start, one for each step, and the stop.
         let overlaps = |index: usize| plan.steps.get(index).is_some_and(|it| it.after.is_some());
@@ -96,8 +98,9 @@ fn spans(plan: &Plan, history: &History) -> Vec<Span> {
                 faults_ended: u64::MAX,
                 end: *at,
                 lease: longest_lease(plan),
-                is_alone: *is_well && !is_followed,
+                is_alone: *is_well && !is_followed && settled_at <= *at,
             }),
+            (Fact::Started { .. }, _) => settled_at = at + longest_lease(plan),
             (Fact::Lease(lease), Some(span)) => span.lease = *lease,
             (Fact::FaultsEnded, Some(span)) => span.faults_ended = *at,
             _ => {}

@@ -579,3 +579,16 @@ fn only_an_earlier_failover_time_lengthens_the_wait() {
     plan.options.failover = None;
     assert_eq!(floor(&plan.at_step(1), outage, 5_120), Some(6_400));
 }
+
+#[test]
+fn the_floor_applies_only_once_all_nodes_have_run_for_the_longest_lease() {
+    let after_start = |at| {
+        let start = Fact::Started {
+            node: "a".into(),
+            failover: None,
+        };
+        failover(20_000, 30_000, &[(at, start)])
+    };
+    assert_eq!(after_start(14_880), ["prompt.lead.leader-down"]);
+    assert!(after_start(14_881).is_empty());
+}
