@@ -163,8 +163,10 @@ fn with_one_session_from_the_start_nothing_is_interrupted() {
     put(&bench, "door");
     ask(&bench, r#"{"op":"get","key":"door"}"#);
     assert_eq!(mirrored(&bench, "door"), "open");
-    let evicted = bench.broker().log().matches("already connected").count();
-    assert_eq!(evicted, 0, "{}", bench.broker().log());
+    // The operator's connections follow each other closely, so the broker may not have seen the end of the one before.
+    let log = bench.broker().log();
+    let is_eviction = |line: &str| line.contains("already connected") && line.contains("gw-");
+    assert!(!log.lines().any(is_eviction), "{log}");
     for node in &nodes {
         node.assert_not_logged(FOUND_OUT);
     }
