@@ -79,9 +79,10 @@ pub(crate) fn floor(plan: &Plan, event: Event, lease: u64) -> Option<u64> {
 }
 
 /// Returns how long a consumer takes to connect and subscribe. It must not begin before its node leads, because the broker
-/// would close its predecessor's connection.
+/// would close its predecessor's connection. It reads retained messages only after it has subscribed, or it could miss one.
 pub(crate) fn session_time(plan: &Plan) -> u64 {
-    plan.consumer().map_or(0, |_| 3 * plan.longest_round_trip())
+    let round_trips = plan.consumer().map_or(0, |it| 3 + u64::from(it.retained));
+    round_trips * plan.longest_round_trip()
 }
 
 fn wait_for_safety(plan: &Plan, event: Event, lease: u64) -> Option<u64> {

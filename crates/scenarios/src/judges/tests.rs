@@ -484,6 +484,29 @@ fn a_consumer_shows_the_end_of_its_lease_only_with_the_next_reading() {
 }
 
 #[test]
+fn retained_messages_take_one_round_trip_more() {
+    let mut plan = stored_plan("distant-survivor-starts-its-consumer-late");
+    let crash = plan.steps[0].event;
+    assert_eq!(floor(&plan, crash, 5_120), Some(1_200));
+    let is_late = |plan: &Plan, gap: u64| {
+        let history = History(vec![
+            (0, phase(Phase::Start)),
+            (20_000, phase(Phase::Event(crash))),
+            (20_000, Fact::Lease(5_120)),
+            (20_100, Fact::FaultsEnded),
+            (21_000, Fact::Published(1)),
+            (21_000 + gap, Fact::Handled(vec![1])),
+            (100_000, phase(Phase::Stop)),
+        ]);
+        let findings = judge(plan, &history);
+        findings.iter().any(|it| it.signature.starts_with("prompt"))
+    };
+    assert!(!is_late(&plan, 5_200) && is_late(&plan, 5_201));
+    plan.work = Work::Consume(Consumer::default());
+    assert!(!is_late(&plan, 4_900) && is_late(&plan, 4_901));
+}
+
+#[test]
 fn only_a_lost_farewell_excuses_a_missing_partner() {
     let mut plan = stored_plan("crashed-predecessor-stays-missing");
     let history = History(vec![
