@@ -142,6 +142,10 @@ impl LeasePolicy {
         if std::mem::replace(&mut stalls.lease, lease) < lease && is_long && !leads && !is_loaded {
             stalls.on_stall(now, None, lease);
         }
+        // Only the leader that has measured a stall warns of it. In a later term it is no news.
+        if !leads && let Some((_, length)) = &mut stalls.last_stall {
+            *length = None;
+        }
         if let Some(former) = returned {
             stalls.predecessor = None;
             self.on_silence(cx, now.since(former.at), Silence::Replaced);
