@@ -52,7 +52,7 @@ impl LeasePolicy {
             .unwrap_or((lease, reason));
         // A voter without a failover time asks for no more than the link allows.
         let lease = match source {
-            LeaseSource::Failover => lease,
+            LeaseSource::Failover => lease.min(self.lease_limit(cx)),
             _ => lease.max(settings.fitted_to(measured.round_trip).lease()),
         };
         let follows_failover = agreed.lease_source() == LeaseSource::Failover;
@@ -91,10 +91,20 @@ impl LeasePolicy {
         let round_trip = self.stalls.distance.unwrap_or_default();
         match self.failover {
             // A successor commits nothing before a lease for reads has ended.
-            Some(failover) => (!settings.lease_reads).then(|| failover.long_lease(round_trip)),
+            Some(failover) => (!settings.lease_reads)
+                .then(|| failover.long_lease(round_trip).min(self.lease_limit(cx))),
             // A test cluster starts with a lease below the default.
             None if cx.options.election_timeout < own => Some(own),
             None => Some(Settings::LONG_LEASE),
+        }
+    }
+
+    /// The longest lease that a member with a shorter failover time waits out before it creates a new cluster.
+    fn lease_limit(&self, cx: &Context) -> Duration {
+        match self.shorter_failover {
+            None => Duration::MAX,
+            Some((lease, key)) if cx.endpoint.peers.knows_long_lease(key) == Some(false) => lease,
+            Some(_) => Settings::LONG_LEASE,
         }
     }
 
@@ -117,9 +127,9 @@ impl LeasePolicy {
 
     /// Looks for a member that would create a new cluster before this node's longest lease has ended, and warns of it.
     pub(super) fn watch_for_shorter_failover(&mut self, cx: &mut Context) {
-        let found = self.find_shorter_failover(cx);
-        if std::mem::replace(&mut self.shorter_failover, found) != found
-            && let Some(key) = found
+        self.shorter_failover = self.find_shorter_failover(cx);
+        if let Some((lease, key)) = self.shorter_failover
+            && self.reported_shorter.replace(lease) != Some(lease)
         {
             let node = cx.display_name(key).to_string();
             cx.event(Event::ShorterFailover { node });
@@ -133,7 +143,7 @@ impl LeasePolicy {
         (lease > own).then(|| Failover::with_lease(lease).long_lease(Duration::ZERO))
     }
 
-    fn find_shorter_failover(&self, cx: &Context) -> Option<NodeKey> {
+    fn find_shorter_failover(&self, cx: &Context) -> Option<(Duration, NodeKey)> {
         let own = self.failover.filter(|own| {
             cx.mode.is_elect() && own.long_lease(Duration::ZERO) > Settings::LONG_LEASE
         })?;
@@ -143,18 +153,17 @@ impl LeasePolicy {
             stopped_at.is_none_or(|at| cx.now.since(at) < RESTART_TIME)
         });
         let asked = members.filter_map(|key| self.lease_asked_by(cx, key));
-        let (lease, key) = asked.map(|(lease, _, key)| (lease, key)).min()?;
-        (lease < own.lease()).then_some(key)
+        let shortest = asked.map(|(lease, _, key)| (lease, key)).min();
+        shortest.filter(|(lease, _)| *lease < own.lease())
     }
 
-    /// The leases that the voters ask for, and that of a member which would not wait out a longer one.
+    /// The leases that the voters ask for.
     fn leases_asked_for(&self, cx: &Context) -> Vec<(Duration, LeaseSource, NodeKey)> {
         let voters = cx
             .raft
             .iter()
             .flat_map(|it| it.configuration().all_voters());
-        let nodes = voters.chain(self.shorter_failover);
-        nodes
+        voters
             .filter_map(|key| self.lease_asked_by(cx, key))
             .collect()
     }

@@ -38,8 +38,11 @@ pub(crate) struct LeasePolicy {
     stalls: Stalls,
     /// A node that would not wait out a long lease, as of this node's last check as leader.
     older_release: Option<NodeKey>,
-    /// The member with the shortest failover time, if it would not wait out this node's longest lease.
-    shorter_failover: Option<NodeKey>,
+    /// The member with the shortest failover time and the lease that it asks for, if it would not wait out this node's
+    /// longest lease.
+    shorter_failover: Option<(Duration, NodeKey)>,
+    /// The last such lease that this node has warned of.
+    reported_shorter: Option<Duration>,
     check_at: Time,
     lease_short_since: Option<Time>,
     lease_long_since: Option<Time>,

@@ -49,6 +49,8 @@ pub(super) struct Contact {
     longest_lease: Duration,
     /// The longest X that is known of any node which may still lead.
     awaited_lease: Duration,
+    /// The greatest value that `awaited_lease` has had.
+    longest_awaited: Duration,
     session: Session,
     /// How many sessions this node has had.
     sessions: u32,
@@ -467,11 +469,16 @@ impl SplitBrain {
         (self.contact.is_some() && (node.leads() || !node.is_led)).then(|| self.has_right())
     }
 
-    /// Another node may have this X. Returns whether that lengthens this node's wait.
+    /// Another node may have this X. Returns whether this node's wait has never been that long.
     pub(crate) fn on_longer_lease(&mut self, lease: Duration) -> bool {
         let lease = lease.min(MAX_LEASE);
-        let contact = self.contact.as_mut().filter(|it| lease > it.awaited_lease);
-        contact.map(|it| it.awaited_lease = lease).is_some()
+        let Some(contact) = self.contact.as_mut().filter(|it| lease > it.awaited_lease) else {
+            return false;
+        };
+        let is_news = lease > contact.longest_awaited;
+        contact.awaited_lease = lease;
+        contact.longest_awaited = contact.longest_awaited.max(lease);
+        is_news
     }
 
     /// A leader with this X is exclusive, so it has waited for all longer leases.

@@ -267,7 +267,7 @@ fn a_member_with_a_shorter_failover_time_is_named_and_never_leads_beside_a_stall
     assert_eq!(fleet.leaders(), ["a"]);
     let is_warning = |it: &&Event| matches!(it, Event::ShorterFailover { node } if node == "b");
     assert_eq!(events(&fleet).filter(is_warning).count(), 1);
-    assert_eq!(lease(&fleet), SECOND);
+    assert_eq!(lease(&fleet), Settings::LONG_LEASE);
     stall(&mut fleet, &["a"], 17 * SECOND);
     fleet.run(6);
     fleet.world.forget_retained();
@@ -290,7 +290,7 @@ fn a_stopped_member_with_a_shorter_failover_time_limits_the_lease_for_ten_minute
     fleet.run(3);
     fleet.world.kill("b");
     fleet.run(580);
-    assert_eq!(lease(&fleet), SECOND);
+    assert_eq!(lease(&fleet), Settings::LONG_LEASE);
     fleet.run(40);
     assert!(lease(&fleet) > Settings::LONG_LEASE);
 }
