@@ -129,6 +129,7 @@ impl World {
             };
             let environment = replica::Environment {
                 now: self.now,
+                suspended: Duration::ZERO,
                 wall_clock: None,
                 backlog: replica::Backlog::default(),
             };

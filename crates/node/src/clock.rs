@@ -39,9 +39,16 @@ fn simulated() -> Option<Duration> {
     None
 }
 
+/// Only Linux has separate clocks for the time awake and the time in suspend.
+static CLOCK: replica::SteadyClock = replica::SteadyClock::new();
+
+/// Returns how much of the last reading of [`now`] the machine has spent in suspend, or zero if that is unknown.
+pub(crate) fn suspended() -> Duration {
+    simulated().map_or_else(|| CLOCK.suspended(), |_| Duration::ZERO)
+}
+
 #[cfg(any(target_os = "linux", target_os = "android"))]
 fn system_now() -> Time {
-    static CLOCK: replica::SteadyClock = replica::SteadyClock::new();
     CLOCK.read(replica::SystemClocks {
         raw: nanos(ClockId::MonotonicRaw),
         // In this order: `SystemClocks` says why.

@@ -80,6 +80,12 @@ impl Raft {
         self
     }
 
+    /// The clock has advanced by `time` while the machine was suspended. Another clock measures that time, and may
+    /// overstate it, so it does not count as time since the last heartbeat.
+    pub fn on_suspend(&mut self, time: Duration, now: Time) {
+        self.earlier_leases.renewed_at = now.min(self.earlier_leases.renewed_at + time);
+    }
+
     /// Must be called before this node stops leading.
     pub(crate) fn end_own_lease(&mut self) {
         let opened = match &self.state {
@@ -291,6 +297,16 @@ mod tests {
                 })]
             );
         }
+    }
+
+    #[test]
+    fn time_in_suspend_does_not_shorten_the_wait() {
+        let mut raft = voter();
+        heartbeat(&mut raft, 2);
+        raft.now = raft.now + 5_300 * MS;
+        raft.on_suspend(5_000 * MS, raft.now);
+        win(&mut raft, 9_000 * MS);
+        assert_eq!(wait(&raft), Settings::default().lease_wait() - 300 * MS);
     }
 
     #[test]

@@ -14,6 +14,7 @@
 //! to the third.
 
 use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::Duration;
 
 use raft::Time;
 
@@ -50,6 +51,11 @@ impl SteadyClock {
         let asleep = self.asleep.fetch_max(asleep, Ordering::Relaxed).max(asleep);
         let nanos = clocks.raw.saturating_add(asleep).max(0);
         Time(nanos.unsigned_abs() / 1_000)
+    }
+
+    /// Returns how much the time in suspend has added to the last reading.
+    pub fn suspended(&self) -> Duration {
+        Duration::from_nanos(self.asleep.load(Ordering::Relaxed).max(0).unsigned_abs())
     }
 }
 

@@ -106,6 +106,13 @@ impl Clock {
         SteadyClock::new().read(self.system(now))
     }
 
+    /// How much of a reading is time in suspend.
+    pub(crate) fn suspended(self) -> Duration {
+        let clock = SteadyClock::new();
+        clock.read(self.base);
+        clock.suspended()
+    }
+
     /// The first true time, not before the last change of rate, at which it reads `reading`.
     pub(crate) fn true_time(self, reading: Time) -> u64 {
         let base = self.read(self.true_base).0;

@@ -535,6 +535,7 @@ impl World {
         let messages = if is_congested { 1_000 } else { 0 };
         Environment {
             now: self.hosts[host].clock.read(self.now),
+            suspended: self.hosts[host].clock.suspended(),
             wall_clock: Some(clocks.read(seed, self.now)),
             backlog: Backlog {
                 messages,

@@ -211,6 +211,7 @@ fn said_on(topic: &str, effects: Vec<Effect>) -> Option<Publish> {
 fn idle_at(now: raft::Time) -> replica::Environment {
     replica::Environment {
         now,
+        suspended: Duration::ZERO,
         wall_clock: None,
         backlog: replica::Backlog::default(),
     }

@@ -312,6 +312,7 @@ impl Driver {
         let (messages, bytes) = self.sessions.links.backlog();
         Environment {
             now,
+            suspended: clock::suspended(),
             wall_clock: clock::since_epoch(),
             backlog: Backlog { messages, bytes },
         }

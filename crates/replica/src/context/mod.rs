@@ -49,6 +49,8 @@ pub(crate) struct Context {
     pub(crate) now: Time,
     /// The wall clock when `now` was zero, in microseconds since the Unix epoch.
     wall_clock_offset: Option<i128>,
+    /// See [`crate::Environment::suspended`].
+    suspended: Duration,
 
     pub(crate) endpoint: Endpoint,
     /// The sessions that are up, with brokers or over direct paths.
@@ -176,6 +178,7 @@ impl Context {
             tags: config.tags.clone(),
             now,
             wall_clock_offset: None,
+            suspended: Duration::ZERO,
             endpoint,
             live: Live::default(),
             direct: DirectPaths::new(config.has_broker),

@@ -47,6 +47,14 @@ impl Context {
         before.is_none_or(|before| before.abs_diff(offset) > CLOCK_STEP.as_micros())
     }
 
+    /// Records the machine's total time in suspend, and tells Raft of any increase.
+    pub(crate) fn follow_suspend(&mut self, total: Duration) {
+        let before = std::mem::replace(&mut self.suspended, total);
+        if let Some(raft) = &mut self.raft {
+            raft.on_suspend(total.saturating_sub(before), self.now);
+        }
+    }
+
     /// The wall clock at this time, in seconds since the Unix epoch.
     pub(crate) fn unix_seconds(&self, at: Time) -> Option<u64> {
         let micros = self.wall_clock_offset? + i128::from(at.0);

@@ -41,6 +41,8 @@ pub(crate) use write_id::{RECORD_BYTES, record_key};
 pub struct Environment {
     /// The steady clock, which leases and timeouts use.
     pub now: Time,
+    /// How much of `now` the machine has spent in suspend, where the system tells that.
+    pub suspended: Duration,
     /// The time since the Unix epoch, if the machine shows one. It may be wrong, and may jump. Fencing tokens and terms
     /// skip ahead by it, but exclusion does not depend on it.
     pub wall_clock: Option<Duration>,

@@ -172,6 +172,7 @@ impl Replica {
     ) -> Vec<Effect> {
         let Environment {
             now,
+            suspended,
             wall_clock,
             backlog,
         } = environment;
@@ -180,6 +181,7 @@ impl Replica {
             self.announcer.on_clock_set(&self.cx);
         }
         self.cx.now = self.cx.now.max(now);
+        self.cx.follow_suspend(suspended);
         self.cx.consensus.ticked = false;
         for input in inputs {
             self.take(input);

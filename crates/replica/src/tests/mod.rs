@@ -74,6 +74,7 @@ mod world;
 pub(crate) fn idle_at(now: raft::Time) -> crate::Environment {
     crate::Environment {
         now,
+        suspended: std::time::Duration::ZERO,
         wall_clock: None,
         backlog: crate::Backlog::default(),
     }

@@ -511,6 +511,7 @@ impl World {
         while !inputs.is_empty() {
             let environment = Environment {
                 now: self.now,
+                suspended: Duration::ZERO,
                 wall_clock: self.wall_clock(),
                 backlog: self.backlog,
             };

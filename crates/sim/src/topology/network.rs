@@ -234,6 +234,7 @@ impl Network {
         }
         let environment = Environment {
             now,
+            suspended: Duration::ZERO,
             wall_clock: None,
             backlog: Backlog::default(),
         };
