@@ -116,10 +116,14 @@ impl LeasePolicy {
         let is_hurried = is_derived
             && configured < Options::RARE_HEARTBEATS
             && self.expects_stalls(cx).is_some();
-        let interval = match is_hurried {
+        let mut interval = match is_hurried {
             true => configured.min(Options::default().heartbeat_interval),
             false => configured,
         };
+        // A member with a shorter failover time would take rare heartbeats for a lost leader.
+        if let Some((lease, _)) = self.shorter_failover.filter(|_| is_derived) {
+            interval = interval.min(lease / 3);
+        }
         if let Some(raft) = &mut cx.raft {
             raft.set_heartbeat_interval(interval);
         }
