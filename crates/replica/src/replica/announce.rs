@@ -66,7 +66,11 @@ impl Replica {
         if let Some(record) = &record
             && let Some(lease) = record.verified_lease(&self.cx.endpoint.ring, topic)
         {
-            self.await_longer_lease(lease);
+            match retained {
+                true => self.await_longer_lease(lease),
+                // The handshake with that leader warns of its own lease, and it has warned of one that it passes on.
+                false => drop(self.split_brain.on_longer_lease(lease)),
+            }
             // A retained or replayed record may be older than what a peer or the disk has shown.
             if record.token.is_some() && !retained && record.term >= Some(self.cx.term()) {
                 self.split_brain.on_exclusive_lease(lease);
