@@ -124,6 +124,7 @@ pub struct ConsumerInfo {
     pub idle: Option<u64>,
     pub wait: Option<u64>,
     pub wait_cause: Option<String>,
+    pub caveat: Option<String>,
     pub problem: Option<String>,
 }
 
@@ -141,6 +142,7 @@ impl From<Health> for Answer {
             idle: it.idle_ms,
             wait: it.wait_ms,
             wait_cause: it.wait_cause,
+            caveat: it.caveat,
             problem: it.problem.map(|it| it.to_string()),
         });
         Answer::Health {

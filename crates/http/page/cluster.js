@@ -84,13 +84,14 @@ export function drawProblems({ problems = [], isLive }) {
 export function drawConsumers({ cluster, isLive }) {
   const consumers = (isLive && cluster?.consumers) || [];
   find("#consumers").hidden = consumers.length === 0;
-  list(find("#consumers .tiles"), consumers, ({ name }) => name, ({ name, state, node, handled, lost, dead_letters, expired, idle_ms, wait_ms, wait_cause, problem }) => {
+  list(find("#consumers .tiles"), consumers, ({ name }) => name, ({ name, state, node, handled, lost, dead_letters, expired, idle_ms, wait_ms, wait_cause, caveat, problem }) => {
     const lines = [
       node ? `${state} on ${node}` : state,
       `${number(handled)} handled, ${number(lost)} lost`,
       dead_letters > 0 && `${number(dead_letters)} in dead letters`,
       expired > 0 && `${number(expired)} expired`,
       wait_cause && `waiting for ${ago(Date.now() - wait_ms)}: ${wait_cause}`,
+      caveat,
       idle_ms === null ? "no message yet" : `last message ${ago(Date.now() - idle_ms)} ago`,
     ].filter(Boolean);
     return make("div", { class: problem ? "tile troubled" : "tile" }, make("h3", {}, name), make("ul", {}, ...lines.map((line) => make("li", {}, line))));

@@ -208,6 +208,19 @@ impl Publisher {
         added.then_some(()).ok_or(PublishError::Full)
     }
 
+    /// Subscribes a persistent session to valid filters in one packet, with a subscription identifier from 1 to 2²⁸ − 1.
+    /// Such packets keep their order, and precede those of later calls of [`Publisher::subscribe`].
+    ///
+    /// Call it only if the broker [has identifiers](Publisher::has_subscription_ids).
+    pub fn subscribe_identified(&self, filters: Vec<(String, Qos)>, id: usize) {
+        self.link.wanted.add_identified(filters, id);
+    }
+
+    /// Whether the broker of the latest session offers subscription identifiers, which need MQTT 5.
+    pub fn has_subscription_ids(&self) -> bool {
+        self.link.has_subscription_ids.load(Ordering::Relaxed)
+    }
+
     /// Ends subscriptions of [`Publisher::subscribe`]; messages that are on their way still come.
     pub fn unsubscribe<'a>(&self, filters: impl IntoIterator<Item = &'a str>) {
         let encode = |filter| self.link.encoding.encode(filter);
@@ -789,6 +802,7 @@ impl Runner {
             .is_resumed
             .store(session.is_resumed, Ordering::Relaxed);
         self.link.is_v5.store(session.is_v5(), Ordering::Relaxed);
+        (self.link.has_subscription_ids).store(session.has_subscription_ids, Ordering::Relaxed);
         self.link.addresses.send_replace(session.addresses.clone());
         self.link.epoch.store(self.last_epoch.0, Ordering::Release);
         let epoch = self.last_epoch;

@@ -23,6 +23,9 @@ use m5::v5;
 /// How many QoS 1 publishes the broker may have outstanding towards us (MQTT 5).
 const RECEIVE_MAXIMUM: u16 = 256;
 
+/// Some brokers hang up at a larger Maximum Packet Size. Without the property, MQTT's own limit applies.
+const MAX_ANNOUNCED_PACKET: u32 = 268_435_455;
+
 /// The protocol version of one connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Protocol {
@@ -145,6 +148,7 @@ pub(crate) enum Received {
         /// At QoS 1: the id to acknowledge.
         packet_id: Option<u16>,
         duplicate: bool,
+        subscription_ids: Vec<usize>,
         /// No subscription asks for that, but aedes does not always downgrade. It needs a PUBREC instead of a PUBACK.
         is_qos_2: bool,
     },
@@ -177,6 +181,7 @@ pub(crate) struct Accepted {
     pub(crate) max_qos: Qos,
     /// Whether the broker keeps retained messages, as far as it says (MQTT 5 only).
     pub(crate) retains: bool,
+    pub(crate) has_subscription_ids: bool,
     pub(crate) session_present: bool,
     /// Overrides our session expiry.
     pub(crate) session_expiry_secs: Option<u32>,
@@ -241,6 +246,7 @@ impl Codec {
         packet_id: u16,
         filters: &[(String, Qos)],
         no_local: &[String],
+        id: Option<usize>,
         out: &mut BytesMut,
     ) -> Result<(), DisconnectReason> {
         match self.protocol {
@@ -254,7 +260,11 @@ impl Codec {
                     }
                     subscription
                 });
-                let mut subscribe = v5::Subscribe::new_many(filters, None);
+                let properties = id.map(|id| v5::SubscribeProperties {
+                    id: Some(id),
+                    user_properties: Vec::new(),
+                });
+                let mut subscribe = v5::Subscribe::new_many(filters, properties);
                 subscribe.pkid = packet_id;
                 encode_v5(&v5::Packet::Subscribe(subscribe), out)
             }
@@ -421,7 +431,7 @@ fn connect_v5(connect: &Connect<'_>, codec: &Codec) -> v5::Packet {
     let clean_start = codec.persistence.is_none();
     properties.max_packet_size = u32::try_from(codec.max_incoming)
         .ok()
-        .filter(|_| clean_start);
+        .filter(|max| clean_start && *max <= MAX_ANNOUNCED_PACKET);
     properties.receive_maximum = Some(codec.persistence.map_or(RECEIVE_MAXIMUM, |it| it.window));
     properties.session_expiry_interval = codec.persistence.map(Persistence::expiry_secs);
     let packet = v5::Connect {
@@ -477,6 +487,8 @@ fn received_v5(packet: v5::Packet) -> Result<Received, DisconnectReason> {
             connack.properties.as_ref(),
         )),
         v5::Packet::Publish(publish) => Received::Publish {
+            subscription_ids: (publish.properties.as_ref())
+                .map_or_else(Vec::new, |it| it.subscription_identifiers.clone()),
             packet_id: (publish.qos != m5::QoS::AtMostOnce).then_some(publish.pkid),
             is_qos_2: publish.qos == m5::QoS::ExactlyOnce,
             topic: topic(&publish.topic)?,
@@ -508,6 +520,8 @@ fn accepted(session_present: bool, properties: Option<&v5::ConnAckProperties>) -
             _ => Qos::AtLeastOnce,
         },
         retains: properties.and_then(|properties| properties.retain_available) != Some(0),
+        has_subscription_ids: properties.and_then(|it| it.subscription_identifiers_available)
+            != Some(0),
         keep_alive_secs: properties.and_then(|properties| properties.server_keep_alive),
     }
 }
@@ -518,6 +532,7 @@ fn received_v311(packet: v311::Packet) -> Result<Received, DisconnectReason> {
             Received::ConnAck(accepted(connack.session_present, None))
         }
         v311::Packet::Publish(publish) => Received::Publish {
+            subscription_ids: Vec::new(),
             packet_id: (publish.qos != m5::QoS::AtMostOnce).then_some(publish.pkid),
             is_qos_2: publish.qos == m5::QoS::ExactlyOnce,
             topic: topic(&publish.topic)?,
@@ -567,6 +582,26 @@ fn protocol_error(error: impl std::fmt::Display) -> DisconnectReason {
 mod tests {
     use super::*;
     use assert_matches::assert_matches;
+
+    #[test]
+    fn a_packet_limit_that_some_brokers_reject_is_not_announced() {
+        let connect = Connect {
+            client_id: "a",
+            will: None,
+            credentials: None,
+            keep_alive_secs: 5,
+        };
+        for (max_incoming, announced) in [(4_096, Some(4_096)), (crate::MQTT_MAX_PACKET, None)] {
+            let codec = Codec {
+                max_incoming,
+                ..codec(Protocol::V5)
+            };
+            let v5::Packet::Connect(packet, ..) = connect_v5(&connect, &codec) else {
+                panic!("no CONNECT");
+            };
+            assert_eq!(packet.properties.unwrap().max_packet_size, announced);
+        }
+    }
 
     fn codec(protocol: Protocol) -> Codec {
         Codec {

@@ -57,6 +57,8 @@ pub enum Event {
         /// The session.
         epoch: SessionEpoch,
     },
+    /// A message has left without its properties, because the session uses MQTT 3.1.1. This comes once in a session.
+    PropertiesDropped,
     /// A certificate, key or password file cannot be used as it is now: connecting goes on with what was
     /// read from the files before.
     FilesUnusable {
@@ -137,6 +139,10 @@ pub struct Incoming {
     pub packet_id: Option<u16>,
     /// Whether the broker may have sent it before.
     pub duplicate: bool,
+    /// Whether the broker has set the DUP flag. See [`crate::Persistence::doubts_dup_flags`].
+    pub has_dup_flag: bool,
+    /// The identifiers of the subscriptions that it matches. See [`crate::Publisher::subscribe_identified`].
+    pub subscription_ids: Vec<usize>,
     /// When it was read from the connection.
     pub arrived: Instant,
 }
@@ -155,6 +161,7 @@ pub(crate) struct Link {
     pub(crate) was_unheard: AtomicBool,
     /// The latest session uses MQTT 5.
     pub(crate) is_v5: AtomicBool,
+    pub(crate) has_subscription_ids: AtomicBool,
     /// The answer to a ping is overdue.
     pub(crate) is_silent: AtomicBool,
     /// See [`crate::Publisher::expect_load`].
@@ -195,6 +202,7 @@ impl Link {
             sent_acks: AtomicU64::new(0),
             was_unheard: AtomicBool::new(false),
             is_v5: AtomicBool::new(false),
+            has_subscription_ids: AtomicBool::new(false),
             is_silent: AtomicBool::new(false),
             is_patient: AtomicBool::new(false),
             read_pause_ms: AtomicU64::new(0),
@@ -313,6 +321,7 @@ impl Weight for Event {
             | Self::FilesUnusable { .. }
             | Self::PublishRefused { .. }
             | Self::PacketLimit { .. }
+            | Self::PropertiesDropped
             | Self::Disconnected { .. } => ITEM_OVERHEAD,
         }
     }

@@ -25,6 +25,9 @@ pub struct Persistence {
     pub window: u16,
     /// Whether messages keep the RETAIN flag of their publisher (MQTT 5).
     pub retain_as_published: bool,
+    /// Whether the messages that wait in a resumed session count as possible repeats, unless the first has a DUP flag.
+    /// With MQTT 3.1.1 they always do. A broker can lose those flags in a restart, as Mosquitto's SQLite plugin does.
+    pub doubts_dup_flags: bool,
 }
 
 impl Persistence {
@@ -35,6 +38,7 @@ impl Persistence {
             max_incoming,
             window: 256,
             retain_as_published: false,
+            doubts_dup_flags: false,
         }
     }
 
@@ -62,10 +66,11 @@ impl Weight for PendingAck {
 pub(crate) struct Persistent {
     /// The first publish that the broker refused or never answered.
     failed: Option<u64>,
-    /// A session of MQTT 3.1.1 was resumed, and no SUBACK or UNSUBACK has come yet, so messages come from the broker's queue. aedes
+    /// A session was resumed, and no SUBACK or UNSUBACK has come yet, so messages come from the broker's queue. aedes
     /// sends those without the DUP flag, and with the RETAIN flag of their publisher. A DUP flag shows another kind of
     /// broker, in whose queue RETAIN means an old message that was replayed for an earlier SUBSCRIBE.
     is_resuming: bool,
+    is_v5: bool,
     /// The packet ids of the messages that the caller has got, and whose PUBACKs have not been sent.
     unacknowledged: HashSet<u16>,
     has_overflowed: bool,
@@ -74,9 +79,15 @@ pub(crate) struct Persistent {
 }
 
 impl Persistent {
-    pub(crate) fn new(protocol: Protocol, session_present: bool) -> Persistent {
+    pub(crate) fn new(
+        settings: Persistence,
+        protocol: Protocol,
+        session_present: bool,
+    ) -> Persistent {
+        let is_v5 = protocol == Protocol::V5;
         Persistent {
-            is_resuming: protocol == Protocol::V311 && session_present,
+            is_resuming: session_present && (!is_v5 || settings.doubts_dup_flags),
+            is_v5,
             ..Persistent::default()
         }
     }
@@ -122,7 +133,7 @@ impl Persistent {
         match &mut event {
             Event::Message(message) if message.duplicate => self.is_resuming = false,
             Event::Message(message) if self.is_resuming => {
-                (message.duplicate, message.retained) = (true, false);
+                (message.duplicate, message.retained) = (true, message.retained && self.is_v5);
             }
             Event::Subscribed { .. } => self.is_resuming = false,
             _ => {}

@@ -3,7 +3,7 @@
 //! The wanted topic filters outlive a session; the broker's answers do not. Each session asks for all wanted
 //! filters and then for each change, one packet at a time.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -39,6 +39,8 @@ struct Filters {
     asked: BTreeSet<String>,
     /// The filters in `asked` that the session has yet to unsubscribe from.
     removed: BTreeSet<String>,
+    /// Packets with a subscription identifier, which are sent once and as they are.
+    identified: VecDeque<Ask>,
 }
 
 impl Filters {
@@ -57,11 +59,14 @@ impl Filters {
             }
             return Some(Ask::Unsubscribe(removed));
         }
+        if let Some(packet) = self.identified.pop_front() {
+            return Some(packet);
+        }
         let added = std::iter::from_fn(|| self.added.pop_first());
         let added: Vec<(String, Qos)> = added.take(MAX_FILTERS).collect();
         self.asked
             .extend(added.iter().map(|(filter, _)| filter.clone()));
-        (!added.is_empty()).then_some(Ask::Subscribe(added))
+        (!added.is_empty()).then_some(Ask::Subscribe(added, None))
     }
 }
 
@@ -80,6 +85,12 @@ impl Subscriptions {
         }
         self.publish();
         true
+    }
+
+    pub(crate) fn add_identified(&self, filters: Vec<(String, Qos)>, id: usize) {
+        let packet = Ask::Subscribe(filters, Some(id));
+        self.filters().identified.push_back(packet);
+        self.publish();
     }
 
     pub(crate) fn remove<'a>(&self, filters: impl IntoIterator<Item = &'a str>) {
@@ -137,7 +148,7 @@ pub(crate) struct Asked {
 /// A packet that the broker has yet to acknowledge.
 #[derive(Clone)]
 pub(crate) enum Ask {
-    Subscribe(Vec<(String, Qos)>),
+    Subscribe(Vec<(String, Qos)>, Option<usize>),
     Unsubscribe(Vec<String>),
 }
 
@@ -164,7 +175,7 @@ impl Asked {
     /// The broker has answered a SUBSCRIBE: its filters. `None` if there was none.
     pub(crate) fn subscribed(&mut self) -> Option<Vec<(String, Qos)>> {
         match self.waiting.take() {
-            Some(Ask::Subscribe(filters)) => Some(filters),
+            Some(Ask::Subscribe(filters, _)) => Some(filters),
             other => {
                 self.waiting = other;
                 None
@@ -184,7 +195,7 @@ impl Asked {
     /// The session has ended. What it was asking for is no longer wanted: a broker that hangs up on a
     /// filter that it does not allow would do so in every session to come.
     pub(crate) fn end(self, wanted: &Subscriptions) {
-        if let Some(Ask::Subscribe(filters)) = self.waiting {
+        if let Some(Ask::Subscribe(filters, _)) = self.waiting {
             wanted.remove(filters.iter().map(|(filter, _)| filter.as_str()));
         }
     }
@@ -205,7 +216,7 @@ mod tests {
         while let Some(ask) = asked.next(wanted) {
             assert!(asked.next(wanted).is_none(), "one at a time");
             packets.push(match ask {
-                Ask::Subscribe(filters) => {
+                Ask::Subscribe(filters, _) => {
                     assert_eq!(asked.subscribed(), Some(filters.clone()));
                     filters.len() as isize
                 }

@@ -2,7 +2,9 @@
 
 use fastrand::Rng;
 
-use crate::plan::{Consumer, Count, Event, Options, Plan, Step, Target, Work};
+use crate::plan::{Broker, Consumer, Count, Event, Filters, Options, Plan, Step, Target, Work};
+
+const LARGE_READING: usize = 300_000;
 
 fn pick<T: Copy>(rng: &mut Rng, choices: &[T]) -> T {
     choices[rng.usize(..choices.len())]
@@ -39,6 +41,7 @@ impl Plan {
             seed,
             round_trips,
             options,
+            broker: Broker::default(),
             work,
             steps: Vec::new(),
         };
@@ -47,7 +50,35 @@ impl Plan {
             consumer.says_not_now = rng.bool();
             consumer.batch_wait = consumer.batch.map_or(0, |_| pick(rng, &[0, 0, 200, 1_500]));
         }
+        plan.broker = Broker::draw(rng);
+        // A pair needs retained flags, and rightly is not ok without them. A new name turns one node into a pair.
+        let is_lone = nodes == 1 && !plan.events().any(Event::changes_names);
+        plan.broker.retains_nothing &= nodes > 2 || is_lone;
+        if let Work::Consume(consumer) = &mut plan.work {
+            use Filters::{One, Overlapping, Widening};
+            consumer.filters = pick(rng, &[One, One, Overlapping, Widening]);
+            // These would only make the consumer warn for good that it cannot keep its promises.
+            if plan.broker.copies && consumer.mqtt_311 {
+                consumer.filters = One;
+            }
+            plan.broker.retains_nothing &=
+                consumer.count.is_none() && !consumer.retained && !consumer.availability;
+        }
         plan
+    }
+}
+
+impl Broker {
+    fn draw(rng: &mut Rng) -> Broker {
+        Broker {
+            copies: rng.bool(),
+            forgets_dup: one_in(rng, 3),
+            restarts_ids: one_in(rng, 3),
+            // The largest readings fit, but not their dead letters.
+            size_limit: one_in(rng, 3).then_some(LARGE_READING + 20),
+            retains_nothing: one_in(rng, 8),
+            shows_version: rng.bool(),
+        }
     }
 }
 
@@ -169,7 +200,7 @@ impl Event {
     }
 
     fn draw_backlog(rng: &mut Rng, consumer: Consumer) -> Event {
-        let (messages, bytes) = pick(rng, &[(3, 300_000), (120, 20), (120, 20)]);
+        let (messages, bytes) = pick(rng, &[(3, LARGE_READING), (120, 20), (120, 20)]);
         Event::Backlog {
             messages,
             bytes,

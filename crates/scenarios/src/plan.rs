@@ -1,5 +1,6 @@
 //! The plan of a run: its site, program and events. A plan is drawn from a seed, or read from a file.
 
+use raft_over_mqtt::testing::BrokerQuirks;
 use serde::{Deserialize, Serialize};
 
 use crate::run::TICK;
@@ -14,6 +15,8 @@ pub(crate) struct Plan {
     pub(crate) round_trips: Vec<u64>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) options: Options,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) broker: Broker,
     pub(crate) work: Work,
     pub(crate) steps: Vec<Step>,
 }
@@ -31,6 +34,37 @@ pub(crate) struct Options {
     /// Whether the first machine has the best metric, the second the next best, and so on.
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) metrics: bool,
+}
+
+/// The broker's [quirks](BrokerQuirks).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct Broker {
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) copies: bool,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) forgets_dup: bool,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) restarts_ids: bool,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) size_limit: Option<usize>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) retains_nothing: bool,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) shows_version: bool,
+}
+
+impl Broker {
+    pub(crate) fn quirks(self) -> BrokerQuirks {
+        let mut quirks = BrokerQuirks::default();
+        quirks.copies_for_each_filter = self.copies;
+        quirks.forgets_dup_flags = self.forgets_dup;
+        quirks.restarts_packet_ids = self.restarts_ids;
+        quirks.size_limit = self.size_limit;
+        quirks.retains_nothing = self.retains_nothing;
+        quirks.shows_version = self.shows_version;
+        quirks
+    }
 }
 
 /// The work that every node runs.
@@ -78,6 +112,20 @@ pub(crate) struct Consumer {
     /// Whether the handler answers "not now" in an outage, instead of failing.
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) says_not_now: bool,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) filters: Filters,
+}
+
+/// How a consumer subscribes to the devices.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Filters {
+    #[default]
+    One,
+    /// Two filters match each reading.
+    Overlapping,
+    /// The processes that start after the first rollout has begun have a wider filter.
+    Widening,
 }
 
 /// The keys of an exact count.

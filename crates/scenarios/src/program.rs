@@ -11,7 +11,7 @@ use tokio::sync::mpsc::UnboundedSender;
 use tokio::time::sleep;
 
 use crate::history::{Fact, Recorder};
-use crate::plan::{Consumer, Count, Work};
+use crate::plan::{Consumer, Count, Filters, Work};
 use crate::sensor::{DEAD_LETTERS, DEVICES, Kind, Reading};
 
 /// The prefix of the keys whose sum is the exact count.
@@ -25,6 +25,8 @@ pub(crate) struct Surroundings {
     pub(crate) recorder: Recorder,
     /// While this is set, every call of a handler fails.
     pub(crate) has_outage: Arc<AtomicBool>,
+    /// Whether a rollout has begun.
+    pub(crate) is_new_version: Arc<AtomicBool>,
     /// Takes the name of a node whose process ends, for its supervisor.
     pub(crate) exits: UnboundedSender<String>,
 }
@@ -70,18 +72,22 @@ async fn consume(node: RaftNode, consumer: Consumer, around: Surroundings) -> Re
     if consumer.availability {
         options = options.availability("available");
     }
+    let filters = match consumer.filters {
+        Filters::Overlapping => vec!["devices/#", "+/+"],
+        Filters::Widening if around.is_new_version.load(Ordering::Relaxed) => vec!["devices/#"],
+        Filters::One | Filters::Widening => vec!["devices/+"],
+    };
     let name = node.name().to_owned();
     let handler = move |batch, out| handle(batch, out, name.clone(), consumer, around.clone());
     match consumer.batch {
         Some(limit) => {
             let handler = async move |batch, out| handler(batch, out).await;
-            node.consume_batches("meter", ["devices/+"], options.batch(limit), handler)
+            node.consume_batches("meter", filters, options.batch(limit), handler)
                 .await
         }
         None => {
             let handler = async move |message, out| handler(vec![message], out).await;
-            node.consume_with("meter", ["devices/+"], options, handler)
-                .await
+            node.consume_with("meter", filters, options, handler).await
         }
     }
 }

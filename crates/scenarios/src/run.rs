@@ -90,6 +90,7 @@ pub(crate) async fn run(plan: &Plan) -> History {
     let around = Surroundings {
         recorder: Recorder::new(),
         has_outage: Default::default(),
+        is_new_version: Default::default(),
         exits: sender,
     };
     let mut run = Run {
@@ -225,6 +226,7 @@ impl Run<'_> {
                 surges,
                 failover,
             } => {
+                self.around.is_new_version.store(true, Ordering::Relaxed);
                 // A new process of `replicas` backs no leader until the longest lease has passed.
                 let unbacked = u64::from(self.plan.options.replicas) * longest_lease(self.plan);
                 let pause = ROLLOUT_PAUSE.max(unbacked + START_TIME);

@@ -1,6 +1,6 @@
 //! Makes a failing plan as simple as it can be while it keeps its finding.
 
-use crate::plan::{Consumer, Event, Options, Plan, Target, Work};
+use crate::plan::{Broker, Consumer, Event, Filters, Options, Plan, Target, Work};
 
 /// Applies simplifications one at a time, for as long as one of them keeps the plan failing.
 pub(crate) fn shrink(mut plan: Plan, fails: impl Fn(&Plan) -> bool) -> Plan {
@@ -63,10 +63,22 @@ fn simpler(plan: &Plan) -> Vec<Plan> {
     options
         .iter()
         .for_each(|change| add(&|it| change(&mut it.options)));
+    let quirks: [fn(&mut Broker); 6] = [
+        |it| it.copies = false,
+        |it| it.forgets_dup = false,
+        |it| it.restarts_ids = false,
+        |it| it.size_limit = None,
+        |it| it.retains_nothing = false,
+        |it| it.shows_version = false,
+    ];
+    for change in quirks {
+        add(&|it| change(&mut it.broker));
+    }
     if let Work::Lead { .. } = plan.work {
         add(&|it| it.work = Work::Lead { stores_key: false });
     }
-    let consumers: [fn(&mut Consumer); 10] = [
+    let consumers: [fn(&mut Consumer); 11] = [
+        |it| it.filters = Filters::One,
         |it| it.batch = None,
         |it| it.count = None,
         |it| it.timeout = None,

@@ -46,7 +46,7 @@ impl Site {
         let (next, count) = (Arc::clone(&starting), plan.round_trips.len());
         let is_311 = plan.consumer().is_some_and(|it| it.mqtt_311);
         let names = (1..=count).map(|number| format!("gw-{number}"));
-        let cluster = TestCluster::new(names.clone(), move |url, name| {
+        let mut cluster = TestCluster::new(names.clone(), move |url, name| {
             let (rank, options) = *next.lock().expect("no panic");
             let mqtt = Mqtt::new(url)?;
             let mqtt = if is_311 {
@@ -61,6 +61,7 @@ impl Site {
                 count,
             ))
         });
+        cluster.set_broker_quirks(plan.broker.quirks());
         let machine = |(rank, (name, round_trip)): (usize, (String, &u64))| Machine {
             name,
             options: plan.options,

@@ -42,7 +42,7 @@ mod text;
 mod turn;
 mod wait;
 
-pub use broker::{Broker, Builder, mosquitto_or_skip};
+pub use broker::{Broker, Builder, mosquitto_or_skip, persistence_plugin};
 pub use budget::{Budget, lanes, seed};
 pub use cable::Cable;
 pub use certificates::{Certificates, KeyPair};

@@ -339,6 +339,8 @@ export interface ConsumerStatus {
   /** For how many milliseconds the handler has been throwing {@link NotNow}, and why. */
   wait: number | null;
   waitCause: string | null;
+  /** A kind of loss that the consumer would not notice, with the remedy. It does not change the verdict. */
+  caveat: string | null;
   /** The milliseconds since the leader last finished a message. */
   idle: number | null;
   problem: string | null;

@@ -142,10 +142,12 @@ fn consumers_part(facts: &ClusterFacts) -> String {
     }));
     let waits = facts.consumers.iter().filter_map(|it| {
         let (time, cause) = (service_table::ago(0, it.wait_ms?), it.wait_cause.as_ref()?);
-        let line = format!("{} began to wait {time}: {cause}", it.name);
-        Some(format!("\n{}", output::printable(&line)))
+        Some(format!("{} began to wait {time}: {cause}", it.name))
     });
-    output::table(&rows) + &String::from_iter(waits) + "\n\n"
+    let caveats = (facts.consumers.iter())
+        .filter_map(|it| Some(format!("{}: {}", it.name, it.caveat.as_ref()?)));
+    let notes = (waits.chain(caveats)).map(|line| format!("\n{}", output::printable(&line)));
+    output::table(&rows) + &String::from_iter(notes) + "\n\n"
 }
 
 /// Names a lease that a leader has lengthened, because its successor has to wait it out. Services do not depend on it.

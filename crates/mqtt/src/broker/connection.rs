@@ -13,6 +13,7 @@ use tokio::time::timeout;
 
 use super::hub::{Hub, Outgoing};
 use super::packets::{self, Connect, Control, Malformed, Received};
+use super::quirks::BrokerQuirks;
 use super::subscribers::ClientNumber;
 use crate::codec::Protocol;
 
@@ -31,6 +32,12 @@ pub(super) async fn serve(hub: Arc<Hub>, from: Reader, to: Writer) {
     let Ok(Ok((protocol, connect))) = timeout(CONNECT_DEADLINE, incoming.connect()).await else {
         return;
     };
+    let quirks = hub.quirks();
+    // MQTT 3.1.1 has no other way to say so.
+    let has_retained_will = connect.will.as_ref().is_some_and(|it| it.retain);
+    if quirks.retains_nothing && has_retained_will && protocol == Protocol::V311 {
+        return;
+    }
     // One and a half times the keep alive [MQTT 5, 3.1.2.10].
     let silence = match connect.keep_alive_secs {
         0 => Duration::MAX,
@@ -39,9 +46,14 @@ pub(super) async fn serve(hub: Arc<Hub>, from: Reader, to: Writer) {
     let news = Arc::new(Notify::new());
     let number = hub.join(protocol, connect, news.clone());
     // Also when the task ends because the broker does.
-    let session = Session { hub, number };
+    let session = Session {
+        hub,
+        number,
+        protocol,
+        quirks,
+    };
     tokio::select! {
-        _ = session.receive(incoming, protocol, silence) => {}
+        _ = session.receive(incoming, silence) => {}
         _ = session.send(to, &news) => {}
     }
 }
@@ -93,6 +105,8 @@ impl Incoming {
 struct Session {
     hub: Arc<Hub>,
     number: ClientNumber,
+    protocol: Protocol,
+    quirks: BrokerQuirks,
 }
 
 impl Drop for Session {
@@ -102,16 +116,11 @@ impl Drop for Session {
 }
 
 impl Session {
-    async fn receive(
-        &self,
-        mut incoming: Incoming,
-        protocol: Protocol,
-        silence: Duration,
-    ) -> Result<(), Ended> {
+    async fn receive(&self, mut incoming: Incoming, silence: Duration) -> Result<(), Ended> {
         // Messages at QoS 2 that are passed on, and may come again until the client knows it.
         let mut passed_on = HashSet::new();
         loop {
-            while let Some(packet) = packets::read(protocol, &mut incoming.bytes)? {
+            while let Some(packet) = packets::read(self.protocol, &mut incoming.bytes)? {
                 self.take(packet, &mut passed_on)?;
             }
             timeout(silence, incoming.more())
@@ -122,7 +131,17 @@ impl Session {
 
     fn take(&self, packet: Received, passed_on: &mut HashSet<u16>) -> Result<(), Ended> {
         let (hub, number) = (&self.hub, self.number);
+        let size_limit = self.quirks.size_limit.unwrap_or(usize::MAX);
         match packet {
+            Received::Publish { message, .. } if message.retain && self.quirks.retains_nothing => {
+                return Err(Ended);
+            }
+            Received::Publish { message, packet_id } if message.payload.len() > size_limit => {
+                match (self.protocol, message.qos) {
+                    (Protocol::V5, QoS::AtLeastOnce) => hub.refuse_as_too_large(number, packet_id),
+                    _ => return Err(Ended),
+                }
+            }
             Received::Publish { message, packet_id } => match message.qos {
                 QoS::AtMostOnce => hub.publish(number, message),
                 QoS::AtLeastOnce => {

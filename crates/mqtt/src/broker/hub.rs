@@ -3,13 +3,14 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use rumqttc_v5::mqttbytes::{QoS, matches, valid_filter};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::outbox::{Backlog, Outbox};
 use super::packets::{Connect, Control, Message, Retained, Stored, Wish};
+use super::quirks::BrokerQuirks;
 use super::subscribers::{ClientNumber, Subscribers};
 use crate::codec::Protocol;
 
@@ -20,6 +21,7 @@ pub(super) struct Hub {
 
 #[derive(Default)]
 struct State {
+    quirks: BrokerQuirks,
     last: u64,
     clients: HashMap<ClientNumber, Client>,
     names: HashMap<String, ClientNumber>,
@@ -53,6 +55,34 @@ impl Hub {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    pub(super) fn quirks(&self) -> BrokerQuirks {
+        self.state().quirks
+    }
+
+    pub(super) fn set_quirks(&self, quirks: BrokerQuirks) {
+        let version = Message {
+            topic: "$SYS/broker/version".to_owned(),
+            payload: match quirks.shows_version {
+                true => Bytes::from_static(b"mosquitto version 2.1.2"),
+                false => Bytes::new(),
+            },
+            qos: QoS::AtMostOnce,
+            retain: true,
+            properties: None,
+        };
+        let mut state = self.state();
+        state.quirks = quirks;
+        state.retain(version);
+    }
+
+    pub(super) fn restart(&self) {
+        let mut state = self.state();
+        let quirks = state.quirks;
+        for client in state.clients.values_mut() {
+            client.outbox.restart(quirks);
+        }
+    }
+
     /// A client has connected. An earlier one of its name has to go.
     pub(super) fn join(
         &self,
@@ -76,6 +106,7 @@ impl Hub {
         outbox.tell(Control::Connected {
             assigned: is_assigned.then_some(assigned.as_str()),
             session_present: session.is_some(),
+            retains: !state.quirks.retains_nothing,
         });
         let (filters, backlog) = session.unwrap_or_default();
         for (filter, wish) in &filters {
@@ -138,6 +169,11 @@ impl Hub {
 
     pub(super) fn tell(&self, number: ClientNumber, control: Control<'_>) {
         self.state().with(number, |outbox| outbox.tell(control));
+    }
+
+    pub(super) fn refuse_as_too_large(&self, number: ClientNumber, packet_id: u16) {
+        self.state()
+            .with(number, |outbox| outbox.refuse_as_too_large(packet_id));
     }
 
     pub(super) fn acknowledged(&self, number: ClientNumber, packet_id: u16) {
@@ -212,23 +248,26 @@ impl State {
     }
 
     fn publish(&mut self, from: ClientNumber, message: Message) {
-        for (number, (wish, filters)) in self.subscribers.of_topic(&message.topic, from) {
-            let heard = Message {
-                qos: lower(message.qos, wish.qos),
-                retain: message.retain && wish.as_published,
-                ..message.clone()
+        for (number, wishes) in self.subscribers.of_topic(&message.topic, from) {
+            let per_copy = match self.quirks.copies_for_each_filter {
+                true => 1,
+                false => wishes.len(),
             };
-            self.with(number, |outbox| outbox.push(heard, filters));
-        }
-        if message.retain {
-            match message.payload.is_empty() {
-                true => drop(self.retained.remove(&message.topic)),
-                false => drop(
-                    self.retained
-                        .insert(message.topic.clone(), Stored::new(message)),
-                ),
+            for wishes in wishes.chunks(per_copy) {
+                let copy = copy_for(&message, wishes);
+                self.with(number, |outbox| outbox.push(copy, wishes.len()));
             }
         }
+        if message.retain && !self.quirks.retains_nothing {
+            self.retain(message);
+        }
+    }
+
+    fn retain(&mut self, message: Message) {
+        match message.payload.is_empty() {
+            true => self.retained.remove(&message.topic),
+            false => (self.retained).insert(message.topic.clone(), Stored::new(message)),
+        };
     }
 
     fn retained_for(&self, filter: &str, qos: QoS) -> Vec<Message> {
@@ -273,6 +312,21 @@ impl State {
         }
         client.will
     }
+}
+
+/// Returns the one message that serves all these subscriptions of a client.
+fn copy_for(message: &Message, wishes: &[Wish]) -> Message {
+    let mut copy = message.clone();
+    copy.qos = match wishes.iter().all(|it| it.qos == QoS::AtMostOnce) {
+        true => QoS::AtMostOnce,
+        false => at_most_once_or_at_least_once(message.qos),
+    };
+    copy.retain &= wishes.iter().any(|it| it.as_published);
+    for id in wishes.iter().filter_map(|it| it.id) {
+        let properties = copy.properties.get_or_insert_default();
+        properties.subscription_identifiers.push(id);
+    }
+    copy
 }
 
 fn lower(one: QoS, other: QoS) -> QoS {

@@ -29,9 +29,11 @@ mod connection;
 mod hub;
 mod outbox;
 mod packets;
+mod quirks;
 mod subscribers;
 
 use hub::Hub;
+pub use quirks::BrokerQuirks;
 
 /// When a connection that could not be accepted is tried again.
 const ACCEPT_AGAIN: Duration = Duration::from_millis(10);
@@ -108,6 +110,16 @@ impl EmbeddedBroker {
 pub struct BrokerCore(Arc<Hub>);
 
 impl BrokerCore {
+    /// Changes the broker's behaviour. Clients learn of some quirks only when they connect.
+    pub fn set_quirks(&self, quirks: BrokerQuirks) {
+        self.0.set_quirks(quirks);
+    }
+
+    /// Forgets what the quirks say that a restart loses. Call this while no client is connected.
+    pub fn restart(&self) {
+        self.0.restart();
+    }
+
     /// Serves one client until its connection ends.
     pub async fn serve(&self, stream: DuplexStream) {
         let (from, to) = tokio::io::split(stream);

@@ -6,6 +6,7 @@ use bytes::BytesMut;
 use rumqttc_v5::mqttbytes::QoS;
 
 use super::packets::{self, Control, Message, Stored};
+use super::quirks::BrokerQuirks;
 use crate::codec::Protocol;
 
 /// How much may wait for a client that does not read. What comes on top is dropped.
@@ -51,6 +52,10 @@ impl Outbox {
         packets::write(self.protocol, control, &mut self.bytes);
     }
 
+    pub(super) fn refuse_as_too_large(&mut self, packet_id: u16) {
+        packets::write_too_large(packet_id, &mut self.bytes);
+    }
+
     /// Queues a message with the QoS at which the client is to receive it. It has matched `filters` subscriptions.
     ///
     /// Packet ids are given out as by Mosquitto, on which consumers rely: in sequence, and also to messages that are
@@ -89,6 +94,18 @@ impl Outbox {
     /// Holds messages back, because the connection has ended.
     pub(super) fn suspend(&mut self) {
         (self.receive_maximum, self.bytes) = (0, BytesMut::new());
+    }
+
+    pub(super) fn restart(&mut self, quirks: BrokerQuirks) {
+        let backlog = &mut self.backlog;
+        if quirks.restarts_packet_ids && backlog.unacknowledged.len() + backlog.waiting.len() == 0 {
+            backlog.last_id = 0;
+        }
+        while quirks.forgets_dup_flags
+            && let Some((id, message)) = backlog.unacknowledged.pop_back()
+        {
+            backlog.waiting.push_front((id, Stored::new(message)));
+        }
     }
 
     pub(super) fn take_backlog(&mut self) -> Backlog {

@@ -56,6 +56,8 @@ pub(super) struct Wish {
     /// The flag `retain` as it was published.
     pub(super) as_published: bool,
     pub(super) retained: Retained,
+    /// The subscription identifier.
+    pub(super) id: Option<usize>,
 }
 
 /// Which subscriptions are answered with retained messages.
@@ -108,6 +110,7 @@ pub(super) enum Control<'a> {
     Connected {
         assigned: Option<&'a str>,
         session_present: bool,
+        retains: bool,
     },
     PubAck(u16),
     PubRec(u16),
@@ -207,10 +210,14 @@ fn received_v5(packet: v5::Packet) -> Result<Received, Malformed> {
         }
         v5::Packet::PubAck(ack) => Received::PubAck(ack.pkid),
         v5::Packet::PubRel(release) => Received::PubRel(release.pkid),
-        v5::Packet::Subscribe(subscribe) => Received::Subscribe {
-            packet_id: subscribe.pkid,
-            filters: subscribe.filters.into_iter().map(wish_v5).collect(),
-        },
+        v5::Packet::Subscribe(subscribe) => {
+            let id = subscribe.properties.and_then(|it| it.id);
+            let filters = subscribe.filters.into_iter();
+            Received::Subscribe {
+                packet_id: subscribe.pkid,
+                filters: filters.map(|it| wish_v5(it, id)).collect(),
+            }
+        }
         v5::Packet::Unsubscribe(unsubscribe) => Received::Unsubscribe {
             packet_id: unsubscribe.pkid,
             filters: unsubscribe.filters,
@@ -223,8 +230,9 @@ fn received_v5(packet: v5::Packet) -> Result<Received, Malformed> {
     })
 }
 
-fn wish_v5(filter: v5::SubscribeFilter) -> (String, Wish) {
+fn wish_v5(filter: v5::SubscribeFilter, id: Option<usize>) -> (String, Wish) {
     let wish = Wish {
+        id,
         qos: filter.qos,
         no_local: filter.nolocal,
         as_published: filter.preserve_retain,
@@ -305,6 +313,7 @@ fn wish_v311(filter: v311::SubscribeFilter) -> (String, Wish) {
         no_local: false,
         as_published: false,
         retained: Retained::Each,
+        id: None,
     };
     (filter.path, wish)
 }
@@ -336,6 +345,12 @@ pub(super) fn write_message(
     encode_publish(protocol, publish, max_packet, out).is_ok()
 }
 
+/// Writes a PUBACK with the reason "packet too large". Mosquitto sends that, although MQTT 5 does not list it there.
+pub(super) fn write_too_large(packet_id: u16, out: &mut BytesMut) {
+    let [high, low] = packet_id.to_be_bytes();
+    out.extend_from_slice(&[0x40, 3, high, low, 0x95]);
+}
+
 /// Writes anything else. A packet that cannot be encoded is left out.
 pub(super) fn write(protocol: Protocol, control: Control<'_>, out: &mut BytesMut) {
     let _ = match protocol {
@@ -349,6 +364,7 @@ fn told_v5(control: Control<'_>) -> v5::Packet {
         Control::Connected {
             assigned,
             session_present,
+            retains,
         } => v5::Packet::ConnAck(v5::ConnAck {
             session_present,
             code: v5::ConnectReturnCode::Success,
@@ -356,14 +372,14 @@ fn told_v5(control: Control<'_>) -> v5::Packet {
                 session_expiry_interval: None,
                 receive_max: None,
                 max_qos: None,
-                retain_available: None,
+                retain_available: (!retains).then_some(0),
                 max_packet_size: None,
                 assigned_client_identifier: assigned.map(str::to_owned),
                 topic_alias_max: None,
                 reason_string: None,
                 user_properties: Vec::new(),
                 wildcard_subscription_available: None,
-                subscription_identifiers_available: Some(0),
+                subscription_identifiers_available: None,
                 shared_subscription_available: Some(0),
                 server_keep_alive: None,
                 response_information: None,

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use rumqttc_v5::mqttbytes::{QoS, has_wildcards, matches};
+use rumqttc_v5::mqttbytes::{has_wildcards, matches};
 
 use super::packets::Wish;
 
@@ -44,36 +44,26 @@ impl Subscribers {
         }
     }
 
-    /// Each client that hears of the topic once, with the best of its wishes and their number.
-    ///
-    /// The order is fixed, so that simulations repeat.
+    /// Each client's subscriptions that match the topic. Their order is fixed, so that simulations repeat.
     pub(super) fn of_topic(
         &self,
         topic: &str,
         from: ClientNumber,
-    ) -> BTreeMap<ClientNumber, (Wish, usize)> {
+    ) -> BTreeMap<ClientNumber, Vec<Wish>> {
         let named = self.topics.get(topic).into_iter();
         let matching = self
             .filters
             .iter()
             .filter(|(filter, _)| matches(topic, filter));
-        let mut hear: BTreeMap<ClientNumber, (Wish, usize)> = BTreeMap::new();
+        let mut matched: BTreeMap<ClientNumber, Vec<Wish>> = BTreeMap::new();
         for (client, wish) in named.chain(matching.map(|(_, wishes)| wishes)).flatten() {
-            if wish.no_local && *client == from {
-                continue;
+            if !(wish.no_local && *client == from) {
+                matched.entry(*client).or_default().push(*wish);
             }
-            hear.entry(*client)
-                .and_modify(|(best, filters)| {
-                    *filters += 1;
-                    best.qos = if best.qos == QoS::AtMostOnce {
-                        wish.qos
-                    } else {
-                        best.qos
-                    };
-                    best.as_published |= wish.as_published;
-                })
-                .or_insert((*wish, 1));
         }
-        hear
+        for wishes in matched.values_mut() {
+            wishes.sort_by_key(|it| (it.id, it.qos as u8, it.as_published));
+        }
+        matched
     }
 }

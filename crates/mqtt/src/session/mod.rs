@@ -133,6 +133,8 @@ pub(crate) struct Session {
     qos_2: HashSet<u16>,
     /// The broker had kept a session for this client id.
     pub(crate) is_resumed: bool,
+    pub(crate) has_subscription_ids: bool,
+    has_dropped_properties: bool,
     /// The will of a persistent session says that no client is connected, so an orderly end publishes it too.
     keeps_will: bool,
 }
@@ -212,6 +214,8 @@ impl Session {
             persistent: None,
             qos_2: HashSet::new(),
             is_resumed: false,
+            has_subscription_ids: false,
+            has_dropped_properties: false,
             keeps_will: options.persistence.is_some() && setup.will.is_some(),
         };
         progress.doing = WAITING_FOR_CONNACK;
@@ -219,7 +223,7 @@ impl Session {
         session.apply(&accepted);
         session.persistent = options
             .persistence
-            .map(|_| Persistent::new(features.protocol, accepted.session_present));
+            .map(|it| Persistent::new(it, features.protocol, accepted.session_present));
         options.check_limit(accepted.max_packet)?;
         progress.doing = WAITING_FOR_SUBACK;
         for filters in setup.subscriptions.chunks(MAX_FILTERS) {
@@ -294,6 +298,7 @@ impl Session {
         self.max_in_flight = usize::from(accepted.receive_maximum).min(MAX_IN_FLIGHT);
         self.max_qos = accepted.max_qos;
         self.is_resumed = accepted.session_present;
+        self.has_subscription_ids = self.is_v5() && accepted.has_subscription_ids;
         if let Some((granted, asked)) = accepted.session_expiry_secs.zip(self.codec.persistence)
             && granted < asked.expiry_secs()
         {
@@ -316,7 +321,7 @@ impl Session {
         no_local: &[String],
     ) -> Result<(), DisconnectReason> {
         self.codec
-            .subscribe(SUBSCRIBE_ID, filters, no_local, &mut self.tx)?;
+            .subscribe(SUBSCRIBE_ID, filters, no_local, None, &mut self.tx)?;
         self.write_out()
             .await
             .map_err(|error| self.io_reason(error))?;
@@ -565,6 +570,7 @@ impl Session {
                 properties,
                 packet_id,
                 duplicate,
+                subscription_ids,
                 is_qos_2,
             } => {
                 self.qos_2.extend(packet_id.filter(|_| is_qos_2));
@@ -576,6 +582,8 @@ impl Session {
                     payload: compact(payload),
                     retained: retain,
                     duplicate,
+                    has_dup_flag: duplicate,
+                    subscription_ids,
                     properties,
                     packet_id,
                     arrived: Instant::now(),
@@ -662,9 +670,9 @@ impl Session {
 
     fn encode_asked(&mut self, link: &Link) -> Result<(), DisconnectReason> {
         match self.asked.next(&link.wanted) {
-            Some(Ask::Subscribe(filters)) => {
+            Some(Ask::Subscribe(filters, id)) => {
                 let codec = &self.codec;
-                codec.subscribe(SUBSCRIBE_ID, &filters, &[], &mut self.tx)
+                codec.subscribe(SUBSCRIBE_ID, &filters, &[], id, &mut self.tx)
             }
             Some(Ask::Unsubscribe(filters)) => {
                 let codec = &self.codec;
@@ -697,6 +705,12 @@ impl Session {
             }
             next.publish.qos = next.publish.qos.min(self.max_qos);
             next.publish.retain &= self.retains;
+            if !self.is_v5()
+                && next.publish.properties != Properties::default()
+                && !std::mem::replace(&mut self.has_dropped_properties, true)
+            {
+                self.undelivered.push_back(Event::PropertiesDropped);
+            }
             let mut serial = None;
             if next.publish.retain {
                 let repeat = next.repeat.filter(|_| next.publish.qos == Qos::AtLeastOnce);

@@ -5,7 +5,7 @@ use mqtt::Incoming;
 use crate::doctor::AsTiebreaker;
 
 /// Where Mosquitto retains its version and the state of each bridge, and EMQX the names of its nodes.
-pub(super) const VERSION: &str = "$SYS/broker/version";
+const VERSION: &str = "$SYS/broker/version";
 const BRIDGES: &str = "$SYS/broker/connection/+/state";
 pub(crate) const EMQX_NODES: &str = "$SYS/brokers";
 

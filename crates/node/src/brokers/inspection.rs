@@ -10,6 +10,7 @@ use replica::{Name, Topics};
 use tokio::time::timeout;
 
 use super::identity::{SYSTEM_TOPICS, identify};
+use super::mark;
 use super::setup::random;
 use crate::doctor::AsTiebreaker;
 use crate::handle::shared::Shared;
@@ -32,7 +33,11 @@ const SMALL_SITE: usize = 10;
 const TURN: Duration = Duration::from_secs(2);
 
 /// Warns once, unless the broker is a single process. It looks again after each outage, since a new bridge needs a restart.
-pub(crate) async fn warn_of_trusted_broker(endpoint: &Endpoint, shared: &Shared) -> Option<()> {
+pub(crate) async fn warn_of_trusted_broker(
+    endpoint: &Endpoint,
+    shared: &Shared,
+    topics: &Topics,
+) -> Option<()> {
     let mut status = shared.status.subscribe();
     let mut was_single = false;
     let doubt = loop {
@@ -40,7 +45,15 @@ pub(crate) async fn warn_of_trusted_broker(endpoint: &Endpoint, shared: &Shared)
         match inspect(endpoint).await {
             Some(AsTiebreaker::Clustered(what)) => break format!("it is a cluster ({what})"),
             Some(AsTiebreaker::Bridged(_)) => break "it has a bridge".to_owned(),
-            Some(AsTiebreaker::OneProcess(_)) => was_single = true,
+            Some(AsTiebreaker::OneProcess(_)) => {
+                if endpoint.has_spare_connections()
+                    && finds_other_broker(endpoint, topics).await == Some(true)
+                {
+                    break "a node of this cluster has used another process, as across a bridge"
+                        .to_owned();
+                }
+                was_single = true;
+            }
             _ if was_single => {}
             // An outage has interrupted the check.
             _ if !status.borrow().connected && endpoint.has_spare_connections() => {}
@@ -61,9 +74,31 @@ pub(crate) async fn warn_of_trusted_broker(endpoint: &Endpoint, shared: &Shared)
 /// Returns the broker's bridges, or else its kind.
 async fn inspect(endpoint: &Endpoint) -> Option<AsTiebreaker> {
     let (publisher, mut events) = connect(endpoint, &SYSTEM_TOPICS).await?;
-    let messages = collect(&mut events, SYSTEM_PAUSE).await;
+    let messages = collect(&mut events, CONNECT_TIMEOUT, SYSTEM_PAUSE).await;
     publisher.disconnect().await;
     identify(&messages).pop()
+}
+
+/// Returns whether the cluster's mark is of another broker. See [`mark`].
+async fn finds_other_broker(endpoint: &Endpoint, topics: &Topics) -> Option<bool> {
+    let topic = mark::topic(topics);
+    let (publisher, mut events) = connect(endpoint, &[&topic]).await?;
+    let mut marks = collect(&mut events, CONNECT_TIMEOUT, STATUS_PAUSE).await;
+    if marks.is_empty() {
+        mark::leave(endpoint, &publisher, &topic).await?;
+        // Nodes on two brokers may both have found none. At least one of them gets the other's mark last.
+        marks = collect(&mut events, SYSTEM_PAUSE, SYSTEM_PAUSE).await;
+    }
+    let is_local = match marks.last().filter(|it| !it.payload.is_empty()) {
+        Some(last) => mark::is_local(endpoint, &last.payload).await?,
+        None => true,
+    };
+    if !is_local {
+        // The other side then finds out too, and a mark whose session the broker has removed is replaced.
+        mark::leave(endpoint, &publisher, &topic).await;
+    }
+    publisher.disconnect().await;
+    Some(!is_local)
 }
 
 /// Removes the retained topics of some offline nodes. Only a node with a new data directory calls this, so a site with
@@ -88,7 +123,7 @@ pub(crate) async fn remove_abandoned_topics(
     .await;
     let (publisher, mut events) =
         connect(endpoint, &[&format!("{}/nodes/+/status", topics.root())]).await?;
-    let statuses = collect(&mut events, STATUS_PAUSE).await;
+    let statuses = collect(&mut events, CONNECT_TIMEOUT, STATUS_PAUSE).await;
     let offline: Vec<Name> = statuses
         .iter()
         .filter_map(|it| offline_node(it, topics))
@@ -152,9 +187,10 @@ async fn connect(endpoint: &Endpoint, filters: &[&str]) -> Option<(Publisher, Ev
     Some((publisher, events))
 }
 
-/// Returns the messages until the connection ends, or until the broker pauses after answering a subscription.
-async fn collect(events: &mut Events, pause: Duration) -> Vec<Incoming> {
-    let (mut messages, mut limit) = (Vec::new(), CONNECT_TIMEOUT);
+/// Returns the messages until the connection ends, or until the broker is silent for `limit`. After it has answered a
+/// subscription, the limit is `pause`.
+async fn collect(events: &mut Events, mut limit: Duration, pause: Duration) -> Vec<Incoming> {
+    let mut messages = Vec::new();
     while messages.len() < MAX_MESSAGES
         && let Ok(Some(event)) = timeout(limit, events.next()).await
     {

@@ -11,6 +11,7 @@ pub(crate) mod forbidden_topics;
 pub(crate) mod identity;
 pub(crate) mod inspection;
 pub(crate) mod links;
+mod mark;
 pub(crate) mod session_trial;
 pub(crate) mod setup;
 pub(crate) mod topic_watch;

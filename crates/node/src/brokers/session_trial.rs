@@ -6,10 +6,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use mqtt::{Event, Events, Incoming, Options, Persistence, Publisher, Qos, SessionSetup, Version};
+use mqtt::{Event, Events, Incoming, Options, Persistence, Publisher, Qos, SessionSetup};
 use tokio::time::{Instant, timeout};
-
-use super::identity::VERSION;
 
 /// How long any one answer may take.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -32,18 +30,13 @@ impl SessionTrial {
     /// Returns whether the broker queues a message for a session that has no connection.
     pub(crate) async fn keeps_messages(&self) -> Option<bool> {
         let keeps = self.publish_while_absent().await;
-        // A clean session replaces the persistent one.
-        if let Some(cleaner) = Client::connect(self.options.clone(), &self.client_ids[0]).await {
-            cleaner.publisher.disconnect().await;
-        }
+        self.remove_session(&self.client_ids[0]).await;
         keeps
     }
 
     async fn publish_while_absent(&self) -> Option<bool> {
         let ([id, other_id], started) = (&self.client_ids, Instant::now());
-        let mut persistent = self.options.clone();
-        persistent.persistence = Some(PERSISTENCE);
-        let mut absent = Client::connect(persistent.clone(), id).await?;
+        let mut absent = Client::connect(self.persistent(), id).await?;
         absent.subscribe(&self.topic).await?;
         absent.publisher.disconnect_within(ANSWER_TIMEOUT).await;
 
@@ -51,7 +44,7 @@ impl SessionTrial {
         self.publish(&sender).await?;
         sender.publisher.disconnect().await;
 
-        let mut resumed = Client::connect(persistent, id).await?;
+        let mut resumed = Client::connect(self.persistent(), id).await?;
         let mut keeps = resumed.publisher.is_resumed();
         if keeps {
             // A second message tells a broker that has queued nothing from a slow one, and from a forbidden topic.
@@ -80,36 +73,65 @@ impl SessionTrial {
         Some(keeps)
     }
 
-    /// Returns whether the broker skips a packet id for each message that it drops, as Mosquitto does.
+    /// Returns whether the broker numbers a session's messages in sequence, also across its connections, and repeats an
+    /// unacknowledged one with its id and the DUP flag. An id then identifies a message, and a gap is a loss.
     ///
-    /// Access lists often hide Mosquitto's version. But with MQTT 3.1.1 it drops the second copy of a message that
-    /// matches two filters, which shows the same behaviour.
-    pub(crate) async fn skips_ids(&self) -> Option<bool> {
-        let mut options = self.options.clone();
-        options.version = Version::V311;
-        let mut client = Client::connect(options, &self.client_ids[1]).await?;
-        let filters = [
-            (self.topic.clone(), Qos::AtLeastOnce),
-            (format!("{}/#", self.topic), Qos::AtLeastOnce),
-            (VERSION.to_owned(), Qos::AtMostOnce),
-        ];
-        client.publisher.subscribe(filters).ok()?;
-        timeout(ANSWER_TIMEOUT, client.publisher.flushed())
-            .await
-            .ok()?;
-        let (mut ids, mut is_mosquitto) = (Vec::new(), false);
-        while ids.len() < 3 && !is_mosquitto {
-            self.publish(&client).await?;
-            let message = client
-                .message(|it| {
-                    it.packet_id.is_some() || it.topic == VERSION || it.payload == self.payload
-                })
-                .await?;
-            is_mosquitto = message.topic == VERSION && message.payload.starts_with(b"mosquitto");
-            ids.push(message.packet_id);
+    /// A message that expires in the queue would show more, but consumers with the filter `#` would count it as lost.
+    pub(crate) async fn keeps_ids(&self) -> Option<bool> {
+        // A restart of the broker can spoil one attempt.
+        for _ in 0..2 {
+            let keeps = self.follow_ids().await;
+            self.remove_session(&self.client_ids[1]).await;
+            if keeps? {
+                return Some(true);
+            }
         }
-        client.publisher.disconnect().await;
-        Some(is_mosquitto || ids == [1, 3, 5].map(Some))
+        Some(false)
+    }
+
+    async fn follow_ids(&self) -> Option<bool> {
+        // The node's probes get ids too if the broker upgrades their QoS.
+        let is_counted = |it: &Incoming| it.packet_id.is_some() || it.payload == self.payload;
+        let mut first = Client::connect(self.persistent(), &self.client_ids[1]).await?;
+        first.subscribe(&self.topic).await?;
+        let (one, two) = tokio::join!(self.publish(&first), self.publish(&first));
+        one.and(two)?;
+        let Some(mut last) = first.message(is_counted).await?.packet_id else {
+            return Some(false);
+        };
+        // Most brokers would now use this id again.
+        first.publisher.acknowledge(last);
+        first.message(is_counted).await?;
+        first.publisher.settled().await.then_some(())?;
+        first.publisher.disconnect_within(ANSWER_TIMEOUT).await;
+
+        let mut second = Client::connect(self.persistent(), &self.client_ids[1]).await?;
+        let (mut is_in_sequence, mut repeats) = (second.publisher.is_resumed(), 0);
+        self.publish(&second).await?;
+        while is_in_sequence {
+            let message = second.message(is_counted).await?;
+            last = last % u16::MAX + 1;
+            is_in_sequence = message.packet_id == Some(last);
+            if !message.has_dup_flag {
+                break;
+            }
+            repeats += 1;
+        }
+        second.publisher.disconnect().await;
+        Some(is_in_sequence && repeats > 0)
+    }
+
+    fn persistent(&self) -> Options {
+        let mut options = self.options.clone();
+        options.persistence = Some(PERSISTENCE);
+        options
+    }
+
+    /// A clean session replaces the persistent one.
+    async fn remove_session(&self, id: &str) {
+        if let Some(cleaner) = Client::connect(self.options.clone(), id).await {
+            cleaner.publisher.disconnect().await;
+        }
     }
 
     async fn publish(&self, client: &Client) -> Option<()> {
@@ -122,13 +144,13 @@ impl SessionTrial {
 }
 
 /// A single connection.
-struct Client {
-    publisher: Publisher,
+pub(super) struct Client {
+    pub(super) publisher: Publisher,
     events: Events,
 }
 
 impl Client {
-    async fn connect(options: Options, id: &str) -> Option<Client> {
+    pub(super) async fn connect(options: Options, id: &str) -> Option<Client> {
         let setup = SessionSetup::without_will(id, Vec::new());
         let (publisher, events) = mqtt::connect(options, move |_| setup.clone()).ok()?;
         let mut client = Client { publisher, events };
@@ -149,7 +171,7 @@ impl Client {
         }
     }
 
-    /// Returns the next message that `is_wanted`, and acknowledges all up to it.
+    /// Returns the next message that `is_wanted`. In a resumed session, it acknowledges all up to that.
     async fn message(&mut self, is_wanted: impl Fn(&Incoming) -> bool) -> Option<Incoming> {
         let deadline = Instant::now() + ANSWER_TIMEOUT;
         while Instant::now() < deadline {

@@ -133,6 +133,8 @@ pub enum Finding {
     Timeouts(Timeouts),
     /// Whether the broker queues messages for a disconnected client with a persistent session, as consumers need.
     KeepsMessages(bool),
+    /// The broker's packet ids do not identify a session's messages, so a consumer can count neither exactly nor its losses.
+    ReusesPacketIds,
     /// The test timed out, so this check and all later ones were skipped.
     NoTime(&'static str),
     /// The examination was stopped before its end.
@@ -306,7 +308,7 @@ impl Finding {
             Finding::Connected { version: "5", .. } => Fine,
             Finding::Connected { .. } | Finding::NameTaken => Advice,
             Finding::RetainedWithoutWildcards | Finding::OneSession => Advice,
-            Finding::PacketLimit { .. } => Advice,
+            Finding::PacketLimit { .. } | Finding::ReusesPacketIds => Advice,
             Finding::SilentToVersion5(_) => Warning,
             Finding::NoTime(_) | Finding::Interrupted | Finding::NotLoggedIn => Warning,
             Finding::NotConnected(_) | Finding::WillRefused(_) | Finding::NoStatusForAuto => Fault,

@@ -466,6 +466,9 @@ impl Examination {
         {
             self.found(Finding::KeepsMessages(keeps));
         }
+        if let Ok(Some(false)) = tokio::time::timeout_at(self.deadline, trial.keeps_ids()).await {
+            self.found(Finding::ReusesPacketIds);
+        }
     }
 
     /// Whether no running node's session would end.

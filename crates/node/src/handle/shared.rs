@@ -1,7 +1,7 @@
 //! State shared between a node's driver and its handles.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -40,6 +40,10 @@ pub(crate) struct Shared {
     pub(crate) commit_time: CommitTime,
     pub(crate) renewals: Renewals,
     pub(crate) disk_hangs: watch::Sender<bool>,
+    /// The broker of the latest session has said or shown that it retains no messages.
+    pub(crate) retains_nothing: AtomicBool,
+    /// How often the node has connected to a broker.
+    pub(crate) connects: AtomicU64,
     pub(crate) failover: std::sync::OnceLock<replica::Failover>,
     /// How many clusters the node has left, each of which had ended, for another one.
     pub(crate) clusters_left: Arc<AtomicU64>,
@@ -84,6 +88,8 @@ impl Shared {
     pub(crate) fn new() -> Arc<Shared> {
         Arc::new(Shared {
             disk_hangs: watch::Sender::new(false),
+            retains_nothing: AtomicBool::new(false),
+            connects: AtomicU64::new(0),
             ..Shared::default()
         })
     }

@@ -9,7 +9,7 @@ use mqtt::rt;
 use mqtt::{DisconnectReason, Event};
 use tokio::sync::{mpsc, watch};
 
-use super::message::call_error;
+use super::message::{PROPERTIES_DROPPED, call_error};
 use super::subscription::Route;
 use super::{Endpoint, Message, filter};
 use crate::boxed::boxed;
@@ -130,6 +130,7 @@ impl Router {
         let warning = match event {
             Event::Message(message) => self.route(Message::new(message)),
             Event::Connected { .. } => return self.outage.end(),
+            Event::PropertiesDropped => Some(PROPERTIES_DROPPED.to_owned()),
             Event::SubscribeRefused { filter, detail } => {
                 Some(call_error(CallError::Refused(detail), &filter).to_string())
             }

@@ -6,6 +6,7 @@
 
 use std::collections::HashMap;
 use std::fmt::Display;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use replica::consumer::{BatchSize, SHOWN_FOR};
@@ -22,6 +23,11 @@ use crate::handle::shared::lock;
 
 /// The most messages in one call of `consume_batches`, unless the options say otherwise.
 const DEFAULT_BATCH: usize = 100;
+
+const SHARED_FILTER: &str = "a broker can forget a `$share` filter when it restarts, as Mosquitto does, and messages are then lost unnoticed; \
+     remove that prefix, since only the leader subscribes anyway";
+const UNSEEN_DROPS: &str = "this broker does not show when it drops messages, so those would not be counted as lost; \
+     make its queue long enough for the longest backlog";
 
 /// # Handling messages on the leader
 impl RaftNode {
@@ -61,7 +67,8 @@ impl RaftNode {
     /// # Filters
     ///
     /// A wildcard such as `#` leaves out the cluster's own topics, and the consumer's dead letters and availability.
-    /// If two filters overlap in part, as `+/heat` and `hall/#` do, the broker may deliver a message once for each.
+    /// A message that matches two filters, such as `+/heat` and `hall/#`, is handled once. That needs the subscription
+    /// identifiers of MQTT 5. Without them the broker may deliver it twice, and the consumer then warns.
     ///
     /// A leader unsubscribes from the filters that only another version of your program had, with a warning, and counts
     /// their remaining messages as lost. For that, the cluster records the filters under `_/consumer/NAME`, which does
@@ -323,7 +330,26 @@ impl Consumer {
     }
 
     pub(super) fn set_step(&self, step: Step) {
-        self.update(|it| (it.step, it.is_broker_unfit) = (step, self.traits().is_unfit()));
+        let (caveat, mut is_new) = (self.caveat(), false);
+        self.update(|it| {
+            (it.step, it.is_broker_unfit) = (step, self.traits().is_unfit());
+            is_new = std::mem::replace(&mut it.caveat, caveat) != caveat;
+        });
+        if let Some(caveat) = caveat.filter(|_| is_new) {
+            self.warn(caveat);
+        }
+    }
+
+    /// Returns a kind of loss that this consumer would not notice.
+    fn caveat(&self) -> Option<&'static str> {
+        if self.filters.iter().any(|it| filter::is_shared(it)) {
+            return Some(SHARED_FILTER);
+        }
+        (self.traits().keeps_ids.get() == Some(&false)).then_some(UNSEEN_DROPS)
+    }
+
+    pub(super) fn broker_retains_nothing(&self) -> bool {
+        self.node.shared().retains_nothing.load(Ordering::Relaxed)
     }
 
     pub(super) fn on_handled(&self, count: usize) {

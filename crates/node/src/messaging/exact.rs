@@ -63,19 +63,19 @@ impl Exact {
         losses: &mut LossWatch<'_>,
         (receipt, side): (Receipt, Option<SideConnection>),
     ) -> Result<Exact> {
-        let (stamp, ()) =
-            tokio::try_join!(read_stamp(consumer, out, side), round_trip(consumer, out))?;
+        let reading = read_stamp(consumer, out, &receipt, side);
+        let (stamp, ()) = tokio::try_join!(reading, round_trip(consumer, out))?;
         let mut exact = Exact {
-            receipts: Receipts::resume(receipt, stamp.as_deref()),
-            is_trusted: stamp.is_some(),
+            receipts: Receipts::resume(receipt, stamp.as_deref().ok()),
+            is_trusted: stamp.is_ok(),
             conflicts: 0,
         };
-        // A receipt shows that the stamp has worked before, so the failure is probably a passing one.
-        if !exact.is_trusted
-            && exact.receipts.is_unsure()
-            && consumer.traits().skips_ids.get() != Some(&false)
-        {
-            return Err(MessagingError::Interrupted.into());
+        if let Err(obstacle) = stamp {
+            // A receipt shows that the stamp has worked before, so the failure is probably a passing one.
+            if obstacle == Obstacle::NoAnswer && exact.receipts.is_unsure() {
+                return Err(MessagingError::Interrupted.into());
+            }
+            consumer.warn_rarely("exact", || obstacle.warning(consumer));
         }
         if exact.is_trusted && exact.receipts.is_unsure() {
             losses.add(0);
@@ -174,39 +174,66 @@ async fn store_receipt(consumer: &Consumer, out: &Output, receipt: Option<Receip
     out.kv().transact(Transaction::of([action])).await.map(drop)
 }
 
-/// Returns the broker's stamp, or `None` with a warning if the count cannot be exact there.
+/// Why a count cannot be exact on a broker.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Obstacle {
+    ReusesIds,
+    RetainsNothing,
+    NoAnswer,
+}
+
+impl Obstacle {
+    fn warning(self, consumer: &Consumer) -> String {
+        let remedy = match self {
+            Obstacle::ReusesIds => {
+                "that needs a broker which keeps a session's packet ids, such as Mosquitto"
+                    .to_owned()
+            }
+            Obstacle::RetainsNothing => {
+                "that needs retained messages (Mosquitto: retain_available true)".to_owned()
+            }
+            Obstacle::NoAnswer => format!(
+                "allow the nodes further connections, and to read and write {}",
+                consumer.topic(STAMP)
+            ),
+        };
+        format!(
+            "it cannot recognise repeated messages on this broker, so it cannot count exactly; {remedy}"
+        )
+    }
+}
+
+/// Returns the broker's stamp, which is empty if it has none.
 async fn read_stamp(
     consumer: &Consumer,
     out: &Output,
+    receipt: &Receipt,
     mut side: Option<SideConnection>,
-) -> Result<Option<String>> {
+) -> Result<std::result::Result<String, Obstacle>> {
     let trial = trial(&consumer.endpoint, consumer.own_topic.clone())
         .await
         .ok_or(Error::Closed)?;
-    let mut is_sequential = None;
     for _ in 0..TRIES {
-        let stamp;
-        (is_sequential, stamp) = tokio::join!(
-            consumer.traits().test_ids(&trial),
-            consumer.swap_retained_on(side.take(), consumer.topic(STAMP), None)
-        );
-        match (is_sequential, stamp) {
-            (Some(true), Some(stamp)) => return Ok(Some(stamp)),
-            (Some(false), _) => break,
+        if consumer.broker_retains_nothing() {
+            return Ok(Err(Obstacle::RetainsNothing));
+        }
+        let stamp = (consumer.swap_retained_on(side.take(), consumer.topic(STAMP), None)).await;
+        // Only a broker that has passed the test gets a stamp, so a new process need not wait for its own test.
+        let has_passed = Receipts::resume(receipt.clone(), stamp.as_deref()).is_confirmed();
+        let keeps_ids = match consumer.traits().keeps_ids.get() {
+            None if has_passed => Some(true),
+            _ => consumer.traits().test_ids(&trial).await,
+        };
+        match (keeps_ids, stamp) {
+            (Some(true), Some(stamp)) => return Ok(Ok(stamp)),
+            (Some(false), _) => return Ok(Err(Obstacle::ReusesIds)),
             _ => tokio::time::sleep(RETRY_PAUSE).await,
         }
         if !out.is_active() {
             return Err(MessagingError::Interrupted.into());
         }
     }
-    consumer.warn_rarely("exact", || {
-        let remedy = match is_sequential {
-            Some(true) => format!("allow the nodes to read and write {}", consumer.topic(STAMP)),
-            _ => "an exact count needs Mosquitto".to_owned(),
-        };
-        format!("it cannot recognise repeated messages on this broker, so it cannot count exactly; {remedy}")
-    });
-    Ok(None)
+    Ok(Err(Obstacle::NoAnswer))
 }
 
 /// Waits until the broker has accepted all publishes so far.

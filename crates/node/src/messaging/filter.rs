@@ -48,6 +48,11 @@ fn compare(one: &str, other: &str, is_symmetric: bool) -> bool {
     }
 }
 
+/// Whether the filter asks for a shared subscription.
+pub(super) fn is_shared(filter: &str) -> bool {
+    without_group(filter).len() < filter.len()
+}
+
 /// Removes the prefix of a shared subscription, which on EMQX can also be `$queue/`.
 fn without_group(filter: &str) -> &str {
     let shared = filter

@@ -13,6 +13,7 @@
 use std::convert::Infallible;
 use std::future::poll_fn;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use mqtt::{DisconnectReason, Event, Events, Incoming, Persistence, Qos, SessionSetup, rt};
@@ -21,18 +22,18 @@ use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::consumer::Consumer;
+use super::copies::{Copies, Kind, Packet};
 use super::exact::{Exact, STAMP, round_trip, settled};
 use super::idle_check::{IdleAction, IdleCheck};
 use super::loss_watch::LossWatch;
-use super::message::call_error;
+use super::message::{PROPERTIES_DROPPED, call_error};
 use super::prepared::Prepared;
 use super::recorded_filters::RecordedFilters;
 use super::time_slice::TimeSlice;
 use super::traits::BrokerTraits;
 use super::window::Window;
 use super::{
-    BUFFER_BYTES, ConsumeOptions, LastWill, MAX_INCOMING, Message, MessagingError, Output,
-    PublishOptions,
+    BUFFER_BYTES, ConsumeOptions, LastWill, MAX_INCOMING, MessagingError, Output, PublishOptions,
 };
 use crate::boxed::{Boxed, boxed};
 use crate::clock;
@@ -68,6 +69,9 @@ pub(super) struct Inbox<'a> {
     consumer: &'a Consumer,
     recorded: RecordedFilters,
     losses: LossWatch<'a>,
+    copies: Copies,
+    /// How often the node itself had connected when the session was last opened. That grows if the broker restarts.
+    node_connects: u64,
     connection: Option<Connection>,
     /// Why the broker refused a publish of the last connection.
     refusal: Option<String>,
@@ -81,8 +85,8 @@ struct Connection {
     events: Events,
     window: Window,
     leadership: Arc<Leadership>,
-    /// How many filters the broker has granted.
-    granted: usize,
+    /// How many filters the broker has yet to grant.
+    pending: usize,
     /// Set while the SUBSCRIBE is put off. The filters count as granted meanwhile.
     subscribe_by: Option<Instant>,
     /// Whether any message has come that needs an acknowledgement.
@@ -98,6 +102,8 @@ impl<'a> Inbox<'a> {
             consumer,
             recorded: RecordedFilters::default(),
             losses: LossWatch::new(consumer),
+            copies: Copies::default(),
+            node_connects: 1,
             connection: None,
             refusal: None,
             has_begun: false,
@@ -143,6 +149,7 @@ impl<'a> Inbox<'a> {
                 .await;
         }
         self.losses.on_lead_ended();
+        self.copies = Copies::default();
         self.has_begun = false;
         self.close().await;
     }
@@ -186,7 +193,7 @@ impl<'a> Inbox<'a> {
                     .is_some_and(|at| at <= Instant::now())
                     && out.is_active()
                 {
-                    connection.subscribe(self.consumer)?;
+                    connection.subscribe(Vec::new(), self.consumer.filters.clone())?;
                 }
                 connection.next_event(self.consumer).await?
             };
@@ -220,14 +227,19 @@ impl<'a> Inbox<'a> {
                 }
                 Event::Overflowed => connection.has_overflowed = true,
                 // Any further subscription is that of the marker.
-                Event::SubscribeRefused { .. }
-                    if connection.granted == self.consumer.filters.len() => {}
-                Event::Subscribed { .. } if connection.granted == self.consumer.filters.len() => {
+                Event::SubscribeRefused { .. } if connection.pending == 0 => {}
+                Event::Subscribed { .. } if connection.pending == 0 => {
                     self.losses.send_marker(out.publisher());
                 }
-                Event::Subscribed { .. } => {
-                    connection.granted += 1;
-                    if connection.granted == self.consumer.filters.len() && out.is_active() {
+                Event::SubscribeRefused { ref filter, .. }
+                    if self.consumer.filters.contains(filter) =>
+                {
+                    self.on_event(event)?;
+                }
+                // A former filter may be forbidden by now.
+                Event::Subscribed { .. } | Event::SubscribeRefused { .. } => {
+                    connection.pending -= 1;
+                    if connection.pending == 0 && out.is_active() {
                         Box::pin(self.on_subscribed(&out)).await;
                     }
                 }
@@ -258,22 +270,26 @@ impl<'a> Inbox<'a> {
     }
 
     async fn on_message(&mut self, mut message: Incoming, out: &Output) -> Result<()> {
-        if self.consumer.options.is_exact
-            && out.publisher().is_v5()
-            && self.losses.may_be_copy(&message.topic)
-        {
+        // MQTT 3.1.1 replays retained messages for every SUBSCRIBE.
+        let kind = match message.retained && !out.publisher().is_v5() {
+            true => Kind::Copy,
+            false => self.copies.judge(&message, &self.consumer.filters),
+        };
+        if kind == Kind::Doubtful {
             message.duplicate = true;
-            self.consumer.doubt_count();
+            if self.consumer.options.is_exact {
+                self.consumer.doubt_count();
+            }
             self.consumer.warn_rarely("copy", || format!(
-                "two of its filters, or a new and a former one, match {:?}, so such messages may have been counted twice; \
-                 let no filters overlap, or use MQTT 3.1.1",
+                "two of its filters, or a new and a former one, match {:?}, so such messages may be handled and counted twice; \
+                 let no filters overlap, or use MQTT 5 on a broker with subscription identifiers",
                 message.topic
             ));
         }
-        let (packet_id, arrived) = (message.packet_id, message.arrived);
+        let packet_id = message.packet_id;
         self.losses
             .on_message(&message.topic, packet_id, message.duplicate);
-        let is_wanted = self.is_wanted(&message, out).await;
+        let is_wanted = kind != Kind::Copy && self.is_wanted(&message, out).await;
         self.losses.report(|| out.kv(), true).await;
         let Some(Connection {
             window, awaits_ack, ..
@@ -285,7 +301,7 @@ impl<'a> Inbox<'a> {
         self.consumer
             .unless_interrupted(window.expire_receipt(self.consumer, packet_id).await, out)?;
         match is_wanted {
-            true => window.push(Message::new(message), packet_id, arrived),
+            true => window.push(self.consumer, message),
             false => window.skip(packet_id),
         }
         Ok(())
@@ -295,9 +311,13 @@ impl<'a> Inbox<'a> {
         Box::pin(async move {
             self.consumer.set_step(Step::Connecting);
             sleep(RETRY_PAUSE * ((1 << self.hang_ups.min(MAX_HANG_UPS)) - 1)).await;
+            let connects = self.consumer.node.shared().connects.load(Ordering::Relaxed);
+            // After a broken connection, the node itself may not have noticed a restart yet.
+            let may_have_restarted = self.hang_ups > 0 || connects > self.node_connects;
             let options = session_options(
                 self.consumer.endpoint.options().await?,
                 &self.consumer.options,
+                may_have_restarted,
             );
             let setup = match availability(&self.consumer.options) {
                 Some(will) => will.setup(self.consumer.client_id()),
@@ -316,6 +336,7 @@ impl<'a> Inbox<'a> {
                 Ok(tokio::join!(prepared, self.recorded.load(consumer), self.losses.load()).0)
             };
             let ((), prepared) = tokio::try_join!(connecting, fetching)?;
+            self.node_connects = connects.max(1);
             if !publisher.is_resumed() {
                 self.on_new_session();
             }
@@ -325,7 +346,7 @@ impl<'a> Inbox<'a> {
                 events,
                 window: Window::new(out.clone()),
                 leadership: Arc::clone(leadership),
-                granted: 0,
+                pending: consumer.filters.len(),
                 subscribe_by: None,
                 awaits_ack: false,
                 has_overflowed: false,
@@ -353,6 +374,12 @@ impl<'a> Inbox<'a> {
         prepared.use_copies(consumer, has_lost_keys).await;
         self.has_begun &= publisher.is_resumed();
         let (is_beginning, will) = (options.retained && !self.has_begun, availability(options));
+        let (packets, plain) = match publisher.has_subscription_ids() {
+            true => self
+                .copies
+                .plan(&self.recorded.wanted(consumer), &self.recorded.list()),
+            false => (Vec::new(), consumer.filters.clone()),
+        };
         let subscribing = async {
             let may_wait = was_subscribed && !publisher.is_v5();
             if let Some(loaded) = prepared.exact {
@@ -363,11 +390,11 @@ impl<'a> Inbox<'a> {
                 round_trip(consumer, &out).await?;
             }
             if may_wait && connection.events.has_message() {
-                connection.granted = consumer.filters.len();
+                connection.pending = 0;
                 connection.subscribe_by = Some(Instant::now() + SUBSCRIBE_DELAY);
                 consumer.set_step(Step::Waiting);
             } else {
-                connection.subscribe(consumer)?;
+                connection.subscribe(packets, plain)?;
             }
             // So that no message is missed which follows the birth or the retained messages.
             if !was_subscribed && (is_beginning || will.is_some()) {
@@ -407,6 +434,11 @@ impl<'a> Inbox<'a> {
                 .push_retained(retained, prepared.retained_attempts)
                 .await?;
         }
+        if (options.retained || will.is_some()) && consumer.broker_retains_nothing() {
+            consumer.warn_rarely("unretained", || {
+                "its options `retained` and `availability` need a broker that retains messages (Mosquitto: retain_available true)".to_owned()
+            });
+        }
         if options.retain_as_published && !publisher.is_v5() {
             consumer.warn_rarely("retain", || {
                 "it cannot see the publisher's retain flag, which needs MQTT 5".to_owned()
@@ -444,16 +476,13 @@ impl<'a> Inbox<'a> {
         if !existed && self.recorded.exist() && !out.publisher().is_resumed() {
             self.on_new_session();
         }
-        self.losses
-            .on_filters_dropped(self.recorded.dropped(self.consumer));
+        let dropped = self.recorded.dropped(self.consumer);
+        self.copies.on_filters_dropped(&dropped);
+        self.losses.on_filters_dropped(dropped);
     }
 
     async fn is_wanted(&mut self, message: &Incoming, out: &Output) -> bool {
         let (consumer, topic) = (self.consumer, &message.topic);
-        // MQTT 3.1.1 replays these for every SUBSCRIBE.
-        if message.retained && !out.publisher().is_v5() {
-            return false;
-        }
         let is_matched = consumer.matches(topic);
         if *topic == consumer.own_topic && !is_matched && message.packet_id.is_some() {
             out.publisher().unsubscribe([topic.as_str()]);
@@ -495,6 +524,9 @@ impl<'a> Inbox<'a> {
                     "the handler is too slow, and {total} messages with QoS 0 were dropped"
                 ));
             }
+            Event::PropertiesDropped => {
+                self.consumer.warn_rarely("properties", || PROPERTIES_DROPPED.to_owned());
+            }
             Event::SubscribeRefused { filter, detail } => return refused(filter, detail),
             // The connection ends, and the next one repeats the message.
             Event::PublishRefused { topic, answer }
@@ -531,7 +563,7 @@ impl<'a> Inbox<'a> {
     fn on_disconnected(&mut self, reason: &DisconnectReason) -> Result<()> {
         let was_stuck = self.connection.as_ref().is_some_and(|it| {
             let has_acked_nothing = it.awaits_ack && it.window.out.publisher().sent_acks() == 0;
-            it.granted < self.consumer.filters.len() || has_acked_nothing
+            it.pending > 0 || has_acked_nothing
         });
         let has_hung_up = matches!(
             reason.kind(),
@@ -614,13 +646,14 @@ async fn report_unreachable(consumer: &Consumer) -> Infallible {
 }
 
 impl Connection {
-    fn subscribe(&mut self, consumer: &Consumer) -> Result<()> {
-        (self.granted, self.subscribe_by) = (0, None);
-        let filters = consumer
-            .filters
-            .iter()
-            .map(|it| (it.clone(), Qos::AtLeastOnce));
-        let subscribed = self.window.out.publisher().subscribe(filters);
+    fn subscribe(&mut self, packets: Vec<Packet>, plain: Vec<String>) -> Result<()> {
+        (self.pending, self.subscribe_by) = (plain.len(), None);
+        let publisher = self.window.out.publisher();
+        for (filters, id) in packets {
+            self.pending += filters.len();
+            publisher.subscribe_identified(filters, id);
+        }
+        let subscribed = publisher.subscribe(plain.into_iter().map(|it| (it, Qos::AtLeastOnce)));
         subscribed.map_err(|error| call_error(error.into(), ""))
     }
 
@@ -650,7 +683,7 @@ impl Connection {
         }
         if self.window.out.publisher().is_broker_silent() {
             consumer.set_step(Step::Unreachable);
-        } else if self.granted == consumer.filters.len() {
+        } else if self.pending == 0 {
             consumer.set_step(Step::Waiting);
             // The messages that the handler was waiting with have expired.
             consumer.end_wait();
@@ -673,11 +706,16 @@ fn availability(options: &ConsumeOptions) -> Option<LastWill> {
     Some(LastWill::new(options.availability.as_ref()?, "offline", retain).birth("online"))
 }
 
-fn session_options(mut options: mqtt::Options, consumer: &ConsumeOptions) -> mqtt::Options {
+fn session_options(
+    mut options: mqtt::Options,
+    consumer: &ConsumeOptions,
+    doubts_dup_flags: bool,
+) -> mqtt::Options {
     options.persistence = Some(Persistence {
         // The next batch arrives while the handler works on this one.
         window: PERSISTENCE.window.max(2 * consumer.limit() as u16),
         retain_as_published: consumer.retain_as_published,
+        doubts_dup_flags,
         ..PERSISTENCE
     });
     options.max_packet = mqtt::MQTT_MAX_PACKET;

@@ -37,7 +37,7 @@ pub(super) struct LossWatch<'a> {
     last_topic: String,
     /// The filters that this leader has dropped. For a moment the session had them beside the present ones.
     dropped_filters: Vec<String>,
-    /// Missing packet ids, which count once the broker is known to skip them for dropped messages.
+    /// Missing packet ids, which count once the broker is known to number messages in sequence.
     missing: u64,
     /// Dropped messages that no warning has mentioned yet.
     unlogged: u64,
@@ -125,15 +125,10 @@ impl<'a> LossWatch<'a> {
             .counter
             .on_message(id, is_redelivered, &mut self.losses);
         if missing > 0 {
-            // With MQTT 3.1.1, Mosquitto also skips an id for each further filter that a message matches.
+            // With MQTT 3.1.1, Mosquitto 2.0 also skips an id for each further filter that a message matches.
             self.missing += missing.saturating_sub(self.further_matches() as u64);
         }
         topic.clone_into(&mut self.last_topic);
-    }
-
-    /// Whether the next message may be a copy of the last, for another filter.
-    pub(super) fn may_be_copy(&self, topic: &str) -> bool {
-        topic == self.last_topic && self.further_matches() > 0
     }
 
     /// How many filters beyond the first match the last message.
@@ -174,7 +169,7 @@ impl<'a> LossWatch<'a> {
         let traits = self.consumer.traits();
         // The tests use the same topic.
         if traits.is_testing()
-            || traits.skips_ids.get() != Some(&true)
+            || traits.keeps_ids.get() != Some(&true)
             || std::mem::take(&mut self.burst) < BURST
         {
             return;
@@ -203,7 +198,7 @@ impl<'a> LossWatch<'a> {
 
     /// Logs and records new losses. While the consumer `is_busy`, it does so only now and then.
     pub(super) async fn report(&mut self, kv: impl FnOnce() -> Kv, is_busy: bool) {
-        if self.missing > 0 && self.consumer.traits().skips_ids.get() == Some(&true) {
+        if self.missing > 0 && self.consumer.traits().keeps_ids.get() == Some(&true) {
             let dropped = std::mem::take(&mut self.missing);
             self.unlogged += dropped;
             self.add(dropped);

@@ -31,7 +31,6 @@ pub struct Message {
     ///   [`Messaging::publish`](super::Messaging::publish) does.
     /// - The publisher is another consumer's handler, which ran twice.
     /// - The broker crashed, and restored a file from before it had delivered the message.
-    /// - The broker sent a copy for each of two filters that overlap.
     /// - The option [`retained`](super::ConsumeOptions::retained) passed it to the handler too.
     ///
     /// Only an id in the message itself reveals all of these.
@@ -70,11 +69,7 @@ impl Message {
     }
 
     pub(super) fn checksum(&self) -> u32 {
-        let mut hasher = crc32fast::Hasher::new();
-        hasher.update(self.topic.as_bytes());
-        hasher.update(&[0]);
-        hasher.update(&self.payload);
-        hasher.finalize()
+        checksum(&self.topic, &self.payload)
     }
 
     pub(super) fn new(incoming: Incoming) -> Message {
@@ -91,6 +86,18 @@ impl Message {
         }
     }
 }
+
+pub(super) fn checksum(topic: &str, payload: &[u8]) -> u32 {
+    let mut hasher = crc32fast::Hasher::new();
+    hasher.update(topic.as_bytes());
+    hasher.update(&[0]);
+    hasher.update(payload);
+    hasher.finalize()
+}
+
+/// The warning for [`mqtt::Event::PropertiesDropped`].
+pub(super) const PROPERTIES_DROPPED: &str = "a message was published without its properties, because the connection uses MQTT 3.1.1; \
+     they need MQTT 5 here and at the broker";
 
 /// How to publish a message. The default is QoS 1, not retained.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -79,6 +79,7 @@ mod call_watch;
 mod client;
 mod connection;
 mod consumer;
+mod copies;
 mod dead_letter;
 mod endpoint;
 mod exact;

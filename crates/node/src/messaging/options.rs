@@ -59,12 +59,13 @@ impl ConsumeOptions {
     /// three such repeats in a row, and if one message reads more than 128 keys. Each read was still current when it was
     /// made, and no write is lost.
     ///
-    /// This needs Mosquitto, and was tested on 2.0.11 and 2.0.20. In these cases the consumer warns, its verdict is not
-    /// ok, and it may count a message again with [`redelivered`](super::Message::redelivered) set:
+    /// This needs a broker that keeps a session's packet ids and retained messages, and was tested on Mosquitto 2.0 and
+    /// 2.1. In these cases the consumer warns, its verdict is not ok, and it may count a message again with
+    /// [`redelivered`](super::Message::redelivered) set:
     ///
-    /// - The broker is of another kind.
-    /// - The broker has crashed and restored an older file.
-    /// - With MQTT 5, two filters overlap, because Mosquitto then sends a copy for each. That includes an old and a new
+    /// - The broker fails the consumer's test of that.
+    /// - The broker has crashed and restored an older file, or Mosquitto has restarted with its SQLite plugin.
+    /// - With MQTT 3.1.1, two filters overlap, and the broker sends a copy for each. That includes an old and a new
     ///   filter during a rollout.
     ///
     /// **A message that was published twice counts twice,** without a mark or a warning. A publisher with QoS 1 does

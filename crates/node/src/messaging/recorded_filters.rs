@@ -4,7 +4,7 @@ use replica::{Action, Transaction};
 use tokio::time::timeout;
 
 use super::consumer::Consumer;
-use super::{Output, filter};
+use super::{Output, copies, filter};
 
 #[derive(Default)]
 pub(super) struct RecordedFilters {
@@ -19,10 +19,16 @@ pub(super) struct RecordedFilters {
 impl RecordedFilters {
     pub(super) async fn load(&mut self, consumer: &Consumer) {
         if let Ok(record) = consumer.node.get_str(&consumer.key()).await {
-            self.is_outdated = record != Some(consumer.filters.join("\0"));
-            self.is_copy_outdated = self.is_outdated;
+            let is_missing = record.is_none();
             self.record = record.or(self.record.take());
+            self.is_outdated = is_missing || self.list() != self.wanted(consumer);
+            self.is_copy_outdated = self.is_outdated;
         }
+    }
+
+    /// The consumer's filters, in the order in which they are subscribed and recorded.
+    pub(super) fn wanted(&self, consumer: &Consumer) -> Vec<String> {
+        copies::by_age(&consumer.filters, &self.list())
     }
 
     /// Whether some leader has had a session before.
@@ -37,23 +43,28 @@ impl RecordedFilters {
 
     /// Updates the retained copy. A cluster of `elect` that was formed anew has lost the key, and learns from the old copy.
     pub(super) async fn swap_copy(&mut self, consumer: &Consumer) {
-        if std::mem::take(&mut self.is_copy_outdated) {
-            let retained = consumer
-                .swap_retained(consumer.topic(""), Some(consumer.filters.join("\0")))
-                .await;
-            self.record = self.record.take().or(retained.filter(|it| !it.is_empty()));
+        if !std::mem::take(&mut self.is_copy_outdated) {
+            return;
         }
+        let (topic, filters) = (consumer.topic(""), self.wanted(consumer).join("\0"));
+        if self.exist() {
+            return consumer.retain_in_background(topic, filters);
+        }
+        let retained = consumer.swap_retained(topic, Some(filters)).await;
+        self.record = retained.filter(|it| !it.is_empty());
+    }
+
+    pub(super) fn list(&self) -> Vec<String> {
+        let recorded = self.record.iter().flat_map(|it| it.split('\0'));
+        let valid = recorded.filter(|it| mqtt::is_topic_filter(it));
+        valid.map(str::to_owned).collect()
     }
 
     /// The filters that only another version of the program had.
     pub(super) fn dropped(&self, consumer: &Consumer) -> Vec<String> {
-        let recorded = self
-            .record
-            .iter()
-            .flat_map(|it| it.split('\0').map(str::to_owned));
+        let mut recorded = self.list();
+        recorded.retain(|it| !consumer.filters.contains(it));
         recorded
-            .filter(|it| mqtt::is_topic_filter(it) && !consumer.filters.contains(it))
-            .collect()
     }
 
     /// Unsubscribes from the dropped filters, and records the present ones.
@@ -70,7 +81,8 @@ impl RecordedFilters {
         }
         publisher.unsubscribe_inherited(dropped);
         if timeout(kv.timeout(), publisher.flushed()).await.is_ok() {
-            let filters = self.record.insert(consumer.filters.join("\0"));
+            let filters = self.wanted(consumer).join("\0");
+            let filters = self.record.insert(filters);
             let put = Action::put(consumer.key(), filters.clone());
             if let Err(error) = kv.transact(Transaction::of([put])).await {
                 consumer.warn_rarely("record", || {

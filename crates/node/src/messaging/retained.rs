@@ -3,6 +3,8 @@
 //! This uses connections of its own. In the consumer's session such messages would wait behind the backlog, and a broker
 //! may forbid a topic by hanging up.
 
+use std::collections::HashSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -10,7 +12,7 @@ use mqtt::{Event, Events, Publisher, Qos, rt};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::consumer::Consumer;
-use super::{BUFFER_BYTES, Message};
+use super::{BUFFER_BYTES, Endpoint, Message};
 use crate::boxed::boxed;
 use crate::brokers::setup::plain_session;
 use crate::error::Error;
@@ -93,6 +95,7 @@ impl Consumer {
             .subscribe(self.filters.iter().map(|it| (it.clone(), Qos::AtMostOnce)))
             .ok()?;
         let (mut messages, mut bytes, mut answers) = (Vec::new(), 0, 0);
+        let mut topics = HashSet::new();
         let (mut until, mut is_unsubscribing) = (Instant::now() + END_PAUSE, false);
         while bytes <= BUFFER_BYTES {
             // The answer to an UNSUBSCRIBE follows all that is on its way, also if the link stalls.
@@ -112,8 +115,11 @@ impl Consumer {
                 Ok(None | Some(Event::Disconnected { .. })) => return None,
                 Ok(Some(Event::Subscribed { .. } | Event::SubscribeRefused { .. })) => answers += 1,
                 Ok(Some(Event::Message(it))) if it.retained && !self.is_own_traffic(&it.topic) => {
-                    bytes += it.topic.len() + it.payload.len();
-                    messages.push(Message::new(it));
+                    // Each filter that matches brings a copy.
+                    if topics.insert(it.topic.clone()) {
+                        bytes += it.topic.len() + it.payload.len();
+                        messages.push(Message::new(it));
+                    }
                 }
                 Ok(_) => continue,
                 Err(_) if answers >= self.filters.len() && !is_unsubscribing => {
@@ -144,24 +150,29 @@ impl Consumer {
         &self,
         open: Option<SideConnection>,
     ) -> Option<SideConnection> {
-        if open.is_some() {
-            return open;
+        match open {
+            None => connect(&self.endpoint, self.answer_timeout()).await,
+            open => open,
         }
-        let (mut options, id) = (
-            self.endpoint.options().await.ok()?,
-            self.endpoint.client_id().ok()?,
-        );
-        options.max_packet = mqtt::MQTT_MAX_PACKET;
-        plain_session(
-            options,
-            move |_| id.clone(),
-            &[],
-            self.answer_timeout(),
-            Error::Closed,
-        )
-        .await
-        .ok()
     }
+
+    /// Retains a text without making the handler wait. The broker may forbid the topic.
+    pub(super) fn retain_in_background(&self, topic: String, text: String) {
+        let (endpoint, limit) = (Arc::clone(&self.endpoint), self.answer_timeout());
+        rt::spawn(boxed(async move {
+            if let Some((publisher, _events)) = connect(&endpoint, limit).await {
+                let _ = publisher.publish(topic, text.into(), Qos::AtLeastOnce, true);
+                publisher.disconnect_within(limit).await;
+            }
+        }));
+    }
+}
+
+async fn connect(endpoint: &Endpoint, limit: Duration) -> Option<SideConnection> {
+    let (mut options, id) = (endpoint.options().await.ok()?, endpoint.client_id().ok()?);
+    options.max_packet = mqtt::MQTT_MAX_PACKET;
+    let connecting = plain_session(options, move |_| id.clone(), &[], limit, Error::Closed);
+    connecting.await.ok()
 }
 
 /// Disconnects in the background, which saves a new leader a round trip.

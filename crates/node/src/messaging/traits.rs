@@ -12,8 +12,8 @@ use crate::brokers::session_trial::SessionTrial;
 
 #[derive(Default)]
 pub(super) struct BrokerTraits {
-    /// Whether a gap in the packet ids means that messages were dropped.
-    pub(super) skips_ids: OnceLock<bool>,
+    /// Whether a packet id identifies a message, and a gap in the ids means that messages were dropped.
+    pub(super) keeps_ids: OnceLock<bool>,
     /// Locked while that is tested. Two tests at once would see each other's messages.
     id_test: AssertUnwindSafe<Mutex<()>>,
     is_unfit: AtomicBool,
@@ -34,11 +34,11 @@ impl BrokerTraits {
     /// Returns whether the broker numbers messages in sequence, and tests that if it is not known yet.
     pub(super) async fn test_ids(&self, trial: &SessionTrial) -> Option<bool> {
         let _testing = self.id_test.lock().await;
-        if let Some(skips_ids) = self.skips_ids.get() {
-            return Some(*skips_ids);
+        if let Some(keeps_ids) = self.keeps_ids.get() {
+            return Some(*keeps_ids);
         }
-        let skips_ids = trial.skips_ids().await?;
-        Some(*self.skips_ids.get_or_init(|| skips_ids))
+        let keeps_ids = trial.keeps_ids().await?;
+        Some(*self.keeps_ids.get_or_init(|| keeps_ids))
     }
 
     pub(super) async fn test_ids_ahead(endpoint: Arc<Endpoint>, topic: String) -> Option<bool> {

@@ -10,7 +10,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mqtt::PACKET_OVERHEAD;
+use mqtt::{Incoming, PACKET_OVERHEAD};
 use raft::Time;
 use replica::consumer::{Attempt, Judgement, Plan, pause_after};
 use replica::{Step, Transaction};
@@ -31,6 +31,9 @@ use crate::state::staged::Staged;
 
 /// A dead letter of this size is not refused for being too large.
 const SMALL_LETTER: usize = 256;
+
+const LOST_DUP_FLAGS: &str = "the broker has restarted and does not mark its repeats, so the last batch may be counted twice; \
+     on Mosquitto, use `persistence true` instead of the SQLite plugin";
 
 pub(super) struct Window {
     pub(super) out: Output,
@@ -112,17 +115,25 @@ impl Window {
     }
 
     /// Adds a message for the handler, unless it has been committed before.
-    pub(super) fn push(&mut self, mut message: Message, packet_id: Option<u16>, arrived: Instant) {
+    pub(super) fn push(&mut self, consumer: &Consumer, incoming: Incoming) {
+        let (packet_id, arrived) = (incoming.packet_id, incoming.arrived);
+        let (has_dup_flag, mut message) = (incoming.has_dup_flag, Message::new(incoming));
         if let Some((exact, id)) = self.exact.as_mut().zip(packet_id) {
-            match exact
-                .receipts
-                .judge(id, message.checksum(), message.redelivered)
-            {
+            match exact.receipts.judge(id, message.checksum(), has_dup_flag) {
                 Judgement::Committed => return self.skip(packet_id),
                 Judgement::Doubtful => message.redelivered = true,
+                Judgement::Ambiguous => {
+                    message.redelivered = true;
+                    consumer.doubt_count();
+                    consumer.warn(LOST_DUP_FLAGS);
+                }
                 Judgement::New => {}
             }
         }
+        self.append(message, packet_id, arrived);
+    }
+
+    fn append(&mut self, message: Message, packet_id: Option<u16>, arrived: Instant) {
         self.bytes += message.payload.len();
         self.waiting.push_back(Waiting {
             message,
@@ -147,7 +158,7 @@ impl Window {
         }
         (self.retained, self.retained_attempts) = (messages.len(), attempts);
         for message in messages {
-            self.push(message, None, Instant::now());
+            self.append(message, None, Instant::now());
         }
         Ok(())
     }

@@ -127,6 +127,8 @@ impl BrokerSessions {
                 self.reached.connected(link);
                 self.locate_broker(link, node);
                 self.was_connected = true;
+                self.shared.connects.fetch_add(1, Ordering::Relaxed);
+                self.shared.retains_nothing.store(false, Ordering::Relaxed);
                 node.publisher.mark_changed();
                 let is_news = self.contacts.entry(link).or_default().connected();
                 node.integrations.on_connected();
@@ -144,6 +146,7 @@ impl BrokerSessions {
                 "{detail}; what was read from the files before stays in use"
             )),
             mqtt::Event::NothingRetained { .. } => {
+                self.shared.retains_nothing.store(true, Ordering::Relaxed);
                 let broker = self.broker(link);
                 self.warn_once(format!(
                     "{broker} does not retain messages: the cluster works, but other MQTT clients see the leader, \

@@ -483,14 +483,21 @@ impl NodeBuilder {
         let mut tasks = JoinSet::new();
         if self.mode.is_elect() {
             let (messaging, shared) = (messaging.clone(), Arc::clone(shared));
-            let topics = (!begun.opened.replica.is_formed()).then(|| begun.checked.topics.clone());
+            let (topics, is_new) = (
+                begun.checked.topics.clone(),
+                !begun.opened.replica.is_formed(),
+            );
             let checks_broker = self.replicas.is_none() && !self.has_single_broker;
             tasks.spawn(boxed(async move {
                 let endpoint = messaging.endpoint();
-                let tidying = async { remove_abandoned_topics(endpoint, &shared, &topics?).await };
+                let tidying = async {
+                    if is_new {
+                        remove_abandoned_topics(endpoint, &shared, &topics).await;
+                    }
+                };
                 let checking = async {
                     if checks_broker {
-                        warn_of_trusted_broker(endpoint, &shared).await;
+                        warn_of_trusted_broker(endpoint, &shared, &topics).await;
                     }
                 };
                 tokio::join!(checking, tidying);

@@ -43,6 +43,7 @@
 //! # The broker
 //!
 //! The broker's queues have no limit, unlike Mosquitto's. It does not queue messages that were published with QoS 0.
+//! [`TestCluster::set_broker_quirks`] makes it behave like other brokers.
 //!
 //! # Real time
 //!
@@ -67,6 +68,8 @@ use tokio::task::{AbortHandle, JoinHandle};
 use tokio::time::Instant;
 
 use self::executor::{Executor, is_clock_paused};
+pub use mqtt::broker::BrokerQuirks;
+
 pub use self::link::Link;
 #[cfg(test)]
 pub(crate) use self::lone_node::lone_node;
@@ -412,6 +415,11 @@ impl TestCluster {
     /// Starts the broker again after it was stopped.
     pub async fn start_broker(&mut self) {
         self.network.start_broker();
+    }
+
+    /// Makes the broker behave like another one. Call this before the nodes start, so after [`new`](Self::new).
+    pub fn set_broker_quirks(&mut self, quirks: BrokerQuirks) {
+        self.network.set_quirks(quirks);
     }
 
     fn data_dir(&self, index: usize) -> PathBuf {

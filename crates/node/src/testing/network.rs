@@ -7,7 +7,7 @@ use std::io;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
-use mqtt::broker::BrokerCore;
+use mqtt::broker::{BrokerCore, BrokerQuirks};
 use mqtt::rt::Simulation;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
@@ -19,6 +19,7 @@ use super::link::{Link, Wire};
 pub(super) struct Network {
     /// The broker's sessions and retained messages, which can outlast a stop.
     data: BrokerCore,
+    quirks: BrokerQuirks,
     /// `None` while the broker is stopped.
     running: watch::Sender<Option<BrokerCore>>,
     simulation: Option<Arc<Simulation>>,
@@ -31,6 +32,7 @@ impl Network {
         Network {
             running: watch::Sender::new(Some(data.clone())),
             data,
+            quirks: BrokerQuirks::default(),
             tasks: Executor::new(simulation.as_ref(), "test-broker".to_owned(), 0),
             simulation,
         }
@@ -38,6 +40,7 @@ impl Network {
 
     pub(super) fn start_broker(&mut self) {
         if self.running.borrow().is_none() {
+            self.data.restart();
             self.running.send_replace(Some(self.data.clone()));
         }
     }
@@ -50,6 +53,12 @@ impl Network {
 
     pub(super) fn wipe_broker(&mut self) {
         self.data = BrokerCore::default();
+        self.data.set_quirks(self.quirks);
+    }
+
+    pub(super) fn set_quirks(&mut self, quirks: BrokerQuirks) {
+        self.quirks = quirks;
+        self.data.set_quirks(quirks);
     }
 
     /// Opens a port with a new link behind it.

@@ -32,6 +32,26 @@ async fn a_bridge_is_reported() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_bridge_without_notifications_is_reported_once_nodes_use_both_ends() {
+    testkit::require_mosquitto!();
+    let (far, dir) = (Broker::builder().line("").start(), temp_dir());
+    let near = Broker::builder().bridge(&far).line("").start();
+    let start =
+        async |broker: &Broker, name| electing(&broker.url(), name, &dir).start().await.unwrap();
+    let nodes = [start(&far, "gw-1").await, start(&far, "gw-2").await];
+    // Each node resumes a mark's session once, and at least one creates such a session first.
+    let resumed = || {
+        far.log()
+            .matches("Sending CONNACK to consumer-broker-m")
+            .count()
+    };
+    until(SOON, "the checks", || resumed() > 2).await;
+    assert!(!nodes.iter().any(|it| has_warned(it, "trusts")));
+    let beyond = start(&near, "gw-3").await;
+    until(SOON, "a warning", || has_warned(&beyond, "across a bridge")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_broker_that_cannot_be_checked_is_reported_unless_the_program_has_chosen() {
     let (broker, dir) = (Broker::start(), temp_dir());
     let path = SlowPath::hanging_up_at(broker.port(), |packet| contains(packet, "$SYS"), &[]);

@@ -223,14 +223,16 @@ async fn run(
     plant.findings
 }
 
+/// Starts a Mosquitto with persistence, whose access list hides `$SYS`.
+pub(super) fn anonymous_mosquitto() -> Broker {
+    let broker = Broker::builder().persistence(true).nodelay(true);
+    // After a restart, Mosquitto 2.0 applies no `topic` line to an anonymous session until that has reconnected.
+    broker.acl("pattern readwrite #\n").start()
+}
+
 async fn on_mosquitto(version: Version) {
     require_mosquitto!();
-    // Any line of configuration selects Mosquitto. This one is its default.
-    let mut broker = Broker::builder()
-        .persistence(true)
-        .nodelay(true)
-        .line("max_queued_messages 1000")
-        .start();
+    let mut broker = anonymous_mosquitto();
     run(broker.port(), version, &FAULTS, || {
         broker.terminate();
         broker.restart();

@@ -154,6 +154,9 @@ pub struct ConsumerStatus {
     /// In the state `waiting`, the start of the handler's latest cause.
     #[n(10)]
     pub wait_cause: Option<String>,
+    /// A kind of loss that the consumer would not notice, with the remedy. It does not change the verdict.
+    #[n(11)]
+    pub caveat: Option<String>,
 }
 
 /// The messages that have lately reached a node.

@@ -112,6 +112,7 @@ fn consumer(cx: &Context, work: &WorkSummary, name: &str) -> ConsumerStatus {
         .handled_at
         .map(|at| cx.now.since(at).as_millis() as u64);
     (status.dead_letters, status.expired) = (progress.dead_letters, progress.expired);
+    status.caveat = progress.caveat.map(str::to_owned);
     let mut suffix = String::new();
     if let Some((since, cause)) = progress.wait.filter(|_| state == "waiting") {
         let cause =
@@ -185,12 +186,12 @@ fn judge_consumer(
         Some((it, _)) if cx.now < it.doubted_until => (
             active,
             "may have counted messages twice in the last ten minutes",
-            "the leader's log names the cause, which is usually two filters that overlap",
+            "the leader's log names the cause, such as filters that overlap with MQTT 3.1.1, or a restart of Mosquitto with its SQLite plugin",
         ),
         Some((it, _)) if it.is_inexact => (
             active,
             "cannot count exactly, since it cannot recognise repeated messages on this broker",
-            "use Mosquitto, and let the nodes read and write PREFIX/CLUSTER/consumers/+",
+            "use a broker that keeps its packet ids and retained messages, such as Mosquitto, and let the nodes read and write PREFIX/CLUSTER/consumers/+",
         ),
         Some(_) => return (active, None),
     };

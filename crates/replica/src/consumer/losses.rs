@@ -69,8 +69,12 @@ impl LossCounter {
         let Some(last) = self.last.replace(id) else {
             return 0;
         };
-        let missing = (distance(last, id) + IDS - 1) % IDS;
+        let mut missing = (distance(last, id) + IDS - 1) % IDS;
         let went_back = is_resuming && missing > IDS / 2;
+        if is_resuming {
+            // A broker that has restarted may have begun at 1 again, as Mosquitto's SQLite plugin does.
+            missing = missing.min(u32::from(id).saturating_sub(1));
+        }
         if missing == 0 || went_back || is_redelivered && losses.gaps.contains(&(last, id)) {
             return 0;
         }
@@ -106,6 +110,16 @@ mod tests {
                 lost,
                 "{ids:?}"
             );
+        }
+    }
+
+    #[test]
+    fn ids_that_begin_again_after_a_restart_are_no_gap() {
+        for (next, lost) in [(1, 0), (4, 3), (33_005, 4)] {
+            let (mut counter, mut losses) = (LossCounter::default(), Losses::default());
+            count(&mut counter, &[33_000], &mut losses);
+            counter.on_resumed();
+            assert_eq!(count(&mut counter, &[next], &mut losses), lost);
         }
     }
 

@@ -235,3 +235,16 @@ fn a_broker_that_went_back_gets_its_repeats_marked_and_an_old_receipt_expires() 
         [false, false, true]
     );
 }
+
+#[test]
+fn a_match_without_the_dup_flag_is_handled_and_ends_the_trust_in_its_receipt() {
+    let receipt = Receipts::default().receipt(7, vec![(1, 0), (2, 0)]);
+    let mut receipts = Receipts::resume(receipt.clone(), Some("7"));
+    assert_eq!(
+        [1, 2, 3].map(|id| receipts.judge(id, 0, false)),
+        [Judgement::Ambiguous, Judgement::Doubtful, Judgement::New]
+    );
+    // The commit fails, and the messages come again with the flag.
+    let mut receipts = Receipts::resume(receipt, Some(&receipts.retained(8)));
+    assert_eq!(receipts.judge(1, 0, true), Judgement::Doubtful);
+}

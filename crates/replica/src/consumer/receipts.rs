@@ -13,10 +13,13 @@
 //! - **A new session** starts at 1. It gets no message before a leader subscribes, and a leader that finds no message
 //!   waiting *retires* the receipt before it subscribes. That keeps only its stamp and its last id, by which an older
 //!   file is still noticed.
+//! - **A broker that restarts** can lose its DUP flags, and can begin at 1 again. A message that matches the receipt but
+//!   lacks the flag may be either a repeat or new. So it is handled, and the receipt is no longer trusted.
 //! - **Ids wrap.** Each commit replaces the receipt, and one that falls far behind is deleted.
 //!
-//! One case remains. If the broker drops almost exactly 65,535 messages in a row, an equal message can get an id of the
-//! receipt. No client can tell that from a repeat.
+//! Two cases remain, in which an equal message gets an id of the receipt, and no client can tell it from a repeat. Either
+//! the broker drops almost exactly 65,535 messages in a row. Or it has begun at 1 again, and the first delivery of that
+//! message is lost with its connection.
 
 use serde::{Deserialize, Serialize};
 
@@ -47,6 +50,8 @@ pub enum Judgement {
     New,
     /// Handle it, but mark it as a possible repeat.
     Doubtful,
+    /// Like `Doubtful`, and the doubt is new: the message matches the receipt, but has no DUP flag.
+    Ambiguous,
     /// Only acknowledge it.
     Committed,
 }
@@ -83,6 +88,11 @@ impl Receipts {
         }
     }
 
+    /// Whether the broker has the stamp of the stored receipt.
+    pub fn is_confirmed(&self) -> bool {
+        self.stamp.is_some()
+    }
+
     /// Whether there is a receipt that cannot be trusted.
     pub fn is_unsure(&self) -> bool {
         self.last.is_some() && self.stamp.is_none()
@@ -117,11 +127,16 @@ impl Receipts {
     }
 
     /// Judges the messages for the handler, in their order.
-    pub fn judge(&mut self, id: u16, checksum: u32, is_redelivered: bool) -> Judgement {
-        if is_redelivered && self.expected.contains(&(id, checksum)) {
+    pub fn judge(&mut self, id: u16, checksum: u32, has_dup_flag: bool) -> Judgement {
+        let is_expected = self.expected.contains(&(id, checksum));
+        if is_expected && has_dup_flag {
             return Judgement::Committed;
         }
         self.expected.clear();
+        if is_expected {
+            (self.stamp, self.doubtful_until) = (None, self.last);
+            return Judgement::Ambiguous;
+        }
         match self.is_doubtful(id) {
             true => Judgement::Doubtful,
             false => Judgement::New,

@@ -53,6 +53,8 @@ pub struct ConsumerProgress {
     pub loss_shown_until: Time,
     /// A test has shown that the broker keeps no messages while the consumer is disconnected.
     pub is_broker_unfit: bool,
+    /// A loss that the consumer would not notice, with the remedy.
+    pub caveat: Option<&'static str>,
 }
 
 /// What a [`Replica`](crate::Replica) needs to know of its program's work.

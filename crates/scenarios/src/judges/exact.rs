@@ -89,6 +89,13 @@ impl Court<'_> {
         }
     }
 
+    /// A broker that forgets its DUP flags can make one batch count again for each warning of that.
+    fn reported_repeats(&self, consumer: Consumer) -> u64 {
+        let is_warning = |(_, fact): &&(u64, Fact)| matches!(fact, Fact::Log { message, .. } if message.contains("does not mark its repeats"));
+        let warnings = self.history.0.iter().filter(is_warning).count();
+        u64::from(self.plan.broker.forgets_dup) * (warnings * consumer.batch.unwrap_or(1)) as u64
+    }
+
     fn nothing_is_lost(&mut self, consumer: Consumer) {
         let [
             mut published,
@@ -157,7 +164,7 @@ impl Court<'_> {
         let certain = handled
             .iter()
             .filter(|it| !dead.contains(it) && !expired.contains(it));
-        let range = certain.count() as u64..=handled.len() as u64;
+        let range = certain.count() as u64..=handled.len() as u64 + self.reported_repeats(consumer);
         if let Some(sum) = counted.filter(|sum| !range.contains(sum) && !self.loses_disks()) {
             self.find(
                 &["exact", "count"],

@@ -1,4 +1,4 @@
-//! A start, an orderly stop and a rollout log no warning.
+//! A start, an orderly stop and a rollout log no warning, except that the broker retains no messages.
 
 use super::Court;
 use crate::history::{Fact, Phase};
@@ -17,6 +17,9 @@ impl Court<'_> {
             else {
                 continue;
             };
+            if self.plan.broker.retains_nothing && message.contains(" retain") {
+                continue;
+            }
             let phase = match self
                 .span_at(*at)
                 .filter(|it| it.is_alone)

@@ -11,6 +11,7 @@ const POWER_CUT: Event = Event::PowerCut {
 
 fn plan(work: Work) -> Plan {
     Plan {
+        broker: Default::default(),
         seed: 0,
         round_trips: vec![80, 80],
         options: Options::default(),
@@ -415,6 +416,7 @@ fn a_wait_that_safety_requires_is_accepted_but_no_longer_one() {
     for (seed, round_trips, replicas, event, lease, least) in cases {
         let plan = Plan {
             seed,
+            broker: Default::default(),
             round_trips,
             options: Options {
                 replicas,

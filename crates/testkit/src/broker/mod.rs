@@ -20,7 +20,7 @@ use crate::sys::{self, Signal};
 use crate::wait::wait_for;
 use crate::{Certificates, KeyPair, skip, temp_dir};
 
-pub use mosquitto::mosquitto_or_skip;
+pub use mosquitto::{mosquitto_or_skip, persistence_plugin};
 
 /// How long a broker may take from its start to its first accepted connection.
 const START_DEADLINE: Duration = Duration::from_secs(10);

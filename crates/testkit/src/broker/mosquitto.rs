@@ -19,6 +19,11 @@ pub fn mosquitto_or_skip() -> bool {
     present_or_skip(binary("mosquitto").map(drop))
 }
 
+/// Returns the plugin that `MQRAFT_MOSQUITTO_PLUGIN` names, which Mosquitto 2.1 then uses in place of `persistence true`.
+pub fn persistence_plugin() -> Option<String> {
+    std::env::var("MQRAFT_MOSQUITTO_PLUGIN").ok()
+}
+
 pub(super) fn is_installed() -> bool {
     binary("mosquitto").is_ok()
 }
@@ -59,11 +64,11 @@ impl Builder {
         let _ = writeln!(text, "set_tcp_nodelay {}", self.nodelay);
         let _ = writeln!(text, "log_type all\nlog_dest stderr");
         if self.persistence {
-            let _ = writeln!(
-                text,
-                "persistence true\npersistence_location {}/",
-                dir.display()
-            );
+            let _ = match persistence_plugin() {
+                Some(plugin) => writeln!(text, "global_plugin {plugin}"),
+                None => writeln!(text, "persistence true"),
+            };
+            let _ = writeln!(text, "persistence_location {}/", dir.display());
         }
         if !self.passwords.is_empty() {
             let _ = writeln!(text, "password_file {}", self.password_file(dir).display());

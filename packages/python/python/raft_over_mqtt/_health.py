@@ -28,6 +28,8 @@ class ConsumerStatus:
     #: For how many seconds the handler has been raising `NotNow`, and why.
     wait: float | None = None
     wait_cause: str | None = None
+    #: A kind of loss that the consumer would not notice, with the remedy. It does not change the verdict.
+    caveat: str | None = None
 
 
 @dataclass(frozen=True)

@@ -91,6 +91,8 @@ impl Words {
             Finding::KeepsMessages(false) => {
                 said("session", "nothing is queued for a disconnected client, so a consumer loses messages in every failover").or(KEEP_SESSIONS)
             }
+            Finding::ReusesPacketIds => said("session", "packet ids are reused, so a consumer cannot recognise repeats or dropped messages")
+                .or("a cluster works with this; for `exactly_once`, use a broker that keeps its packet ids, such as Mosquitto"),
             Finding::PacketLimit { max, announced } => packet_limit(*max, *announced),
             Finding::NameTaken => said("name", format!("a process called {id} is already running")).or(
                 format!(
@@ -266,7 +268,7 @@ fn retain(kept: bool, cleared: Option<bool>) -> Verdict {
             "retain",
             "later subscribers do not get retained messages",
         )
-        .or("allow retained messages (Mosquitto: retain_available true): without them, starting nodes are slow to learn which nodes are online, and other clients never learn the leader"),
+        .or("allow retained messages (Mosquitto: retain_available true): without them, starting nodes are slow to learn which nodes are online, other clients never learn the leader, and no consumer counts exactly"),
         (true, Some(false)) => said(
             "retain",
             "retained messages cannot be removed",

@@ -1,5 +1,6 @@
 //! Tests publishing, subscribing and consumers.
 
+mod brokers;
 mod client;
 mod consumer;
 mod health;

@@ -434,24 +434,3 @@ async fn a_new_leader_calls_the_handler_within_six_round_trips() {
     });
     transferred.unwrap();
 }
-
-#[tokio::test(start_paused = true)]
-async fn a_count_that_may_have_copies_is_not_ok() {
-    let (_cluster, node) = lone().await;
-    let (consumer, options) = (node.clone(), ConsumeOptions::default().exactly_once(true));
-    tokio::spawn(async move {
-        let handler = async |_, _| Result::<()>::Ok(());
-        consumer
-            .consume_with("test", ["+/heat", "hall/#"], options, handler)
-            .await
-    });
-    until_subscribed(&node, &["+/heat", "hall/#"]).await;
-    for _ in 0..2 {
-        node.messaging().publish("hall/heat", "1").await.unwrap();
-    }
-    let health = health_when(&node, |it| !it.is_ok()).await;
-    health
-        .verdict
-        .to_string()
-        .assert_contains("counted messages twice");
-}

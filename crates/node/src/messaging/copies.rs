@@ -1,0 +1,161 @@
+//! Recognises the further copies of a message that matches several of a consumer's filters.
+//!
+//! Each filter that overlaps another gets a subscription identifier, which stands for it and for the overlapping filters
+//! that were subscribed before it. A copy is skipped if one of those matches too, since that one has a copy of its own.
+//! The rule needs no memory of earlier messages, so it holds across leaders.
+//!
+//! When a rollout replaces a filter by one that overlaps it, a single SUBSCRIBE adds the new filter and lowers the old one
+//! to QoS 0. From that instant the old filter's copies can be told by their QoS, until it is removed.
+//!
+//! A broker without identifiers sends its copies one after the other, so these can only be suspected.
+
+use std::collections::HashMap;
+
+use mqtt::{Incoming, Qos};
+
+use super::filter;
+use super::message::checksum;
+
+/// The identifier of the SUBSCRIBE that replaces filters. All others are above it.
+const REPLACING: usize = 1;
+const MAX_ID: usize = (1 << 28) - 1;
+
+/// The filters of one SUBSCRIBE, and its subscription identifier.
+pub(super) type Packet = (Vec<(String, Qos)>, usize);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    Original,
+    Copy,
+    /// It may be a copy of the message before it, or an equal message.
+    Doubtful,
+}
+
+/// The state of one leadership.
+#[derive(Default)]
+pub(super) struct Copies {
+    /// For each known identifier, the filters that take precedence.
+    earlier: HashMap<usize, Vec<String>>,
+    /// The filters that the session had before it was subscribed with identifiers, if they are known.
+    former: Vec<String>,
+    /// Otherwise, the dropped filters, which it has had beside the new ones for a moment.
+    dropped: Vec<String>,
+    /// The last message's packet id and checksum, if several filters match it, and whether its identifier was known.
+    last: Option<(u16, u32, bool)>,
+}
+
+impl Copies {
+    /// Returns the packets to send first, and the filters that remain for an ordinary SUBSCRIBE. The session has the
+    /// `former` filters so far, and both lists are ordered [`by_age`].
+    pub(super) fn plan(
+        &mut self,
+        filters: &[String],
+        former: &[String],
+    ) -> (Vec<Packet>, Vec<String>) {
+        let overlaps = |one: &str, others: &[String]| others.iter().any(|it| may_double(one, it));
+        let is_replaced = |it: &&String| !filters.contains(it) && overlaps(it, filters);
+        let replaced = Vec::from_iter(former.iter().filter(is_replaced).cloned());
+        let mut packets = Vec::new();
+        if !replaced.is_empty() {
+            let new = filters.iter().filter(|it| overlaps(it, &replaced));
+            let new = new.map(|it| (it.clone(), Qos::AtLeastOnce));
+            let old = replaced.iter().map(|it| (it.clone(), Qos::AtMostOnce));
+            packets.push((new.chain(old).collect(), REPLACING));
+        }
+        self.former = former.to_vec();
+        // The backlog still has the former identifiers.
+        for (_, id, earlier) in identify(former) {
+            self.earlier.insert(id, earlier);
+        }
+        let mut plain = filters.to_vec();
+        for (filter, id, earlier) in identify(filters) {
+            plain.retain(|it| it != filter);
+            packets.push((vec![(filter.clone(), Qos::AtLeastOnce)], id));
+            self.earlier.insert(id, earlier);
+        }
+        (packets, plain)
+    }
+
+    pub(super) fn on_filters_dropped(&mut self, filters: &[String]) {
+        let is_new = |it: &&String| self.former.is_empty() && !self.dropped.contains(it);
+        let new = Vec::from_iter(filters.iter().filter(is_new).cloned());
+        self.dropped.extend(new);
+    }
+
+    /// Judges the messages in their order.
+    pub(super) fn judge(&mut self, message: &Incoming, filters: &[String]) -> Kind {
+        let (ids, last) = (&message.subscription_ids, self.last.take());
+        let matches = |filter: &String| filter::matches(filter, &message.topic);
+        let gives_way = |id| {
+            self.earlier
+                .get(id)
+                .is_some_and(|it| it.iter().any(matches))
+        };
+        // A broker may also send one message with the identifiers of all its subscriptions.
+        if !ids.is_empty() && ids.iter().all(gives_way) {
+            return Kind::Copy;
+        }
+        let Some(id) = message.packet_id else {
+            return if ids.contains(&REPLACING) {
+                Kind::Copy
+            } else {
+                Kind::Original
+            };
+        };
+        // A new filter that overlaps another never delivers without an identifier.
+        let filters = match ids.is_empty() && !self.former.is_empty() {
+            true => &self.former,
+            false => filters,
+        };
+        let all = filters.iter().chain(&self.dropped);
+        if filters.len() + self.dropped.len() < 2 || all.filter(|it| matches(it)).count() < 2 {
+            return Kind::Original;
+        }
+        let is_known = ids.iter().any(|id| self.earlier.contains_key(id));
+        let sum = checksum(&message.topic, &message.payload);
+        self.last = Some((id, sum, is_known));
+        match last {
+            Some((last_id, last_sum, was_known))
+                if (last_id % u16::MAX + 1, last_sum) == (id, sum) && !(is_known && was_known) =>
+            {
+                Kind::Doubtful
+            }
+            _ => Kind::Original,
+        }
+    }
+}
+
+/// Orders filters that overlap by their age in the session, so that a new one never takes precedence over an old one.
+pub(super) fn by_age(filters: &[String], former: &[String]) -> Vec<String> {
+    let mut ordered = filters.to_vec();
+    if identify(filters).next().is_some() {
+        ordered.sort_by_key(|it| {
+            former
+                .iter()
+                .position(|old| old == it)
+                .unwrap_or(usize::MAX)
+        });
+    }
+    ordered
+}
+
+/// Whether a message can arrive for both filters. A shared subscription's copy may go to another client instead.
+fn may_double(one: &str, other: &str) -> bool {
+    one != other
+        && filter::overlap(one, other)
+        && !filter::is_shared(one)
+        && !filter::is_shared(other)
+}
+
+/// Returns each filter that overlaps another, with its identifier and the overlapping filters before it.
+///
+/// Identifiers stay in the broker's queue across an upgrade, so their formula must not change.
+fn identify(filters: &[String]) -> impl Iterator<Item = (&String, usize, Vec<String>)> {
+    filters.iter().enumerate().filter_map(|(index, filter)| {
+        let overlaps = |it: &&String| may_double(filter, it);
+        filters.iter().find(overlaps)?;
+        let earlier = Vec::from_iter(filters[..index].iter().filter(overlaps).cloned());
+        let hash = checksum(filter, earlier.join("\0").as_bytes()) as usize;
+        Some((filter, REPLACING + 1 + hash % (MAX_ID - REPLACING), earlier))
+    })
+}
