@@ -486,26 +486,34 @@ fn a_consumer_shows_the_end_of_its_lease_only_with_the_next_reading() {
 }
 
 #[test]
+fn a_consumer_waits_for_ephemeral_keys_from_the_end_of_its_lease() {
+    let plan = stored_plan("wait-for-keys-follows-a-consumers-lease");
+    assert!(!is_consumer_late(&plan, 72_540) && is_consumer_late(&plan, 72_541));
+}
+
+/// Whether a gap of this length is too long after the plan's first event, with the longest lease.
+fn is_consumer_late(plan: &Plan, gap: u64) -> bool {
+    let history = History(vec![
+        (0, phase(Phase::Start)),
+        (20_000, phase(Phase::Event(plan.steps[0].event))),
+        (20_000, Fact::Lease(5_120)),
+        (20_100, Fact::FaultsEnded),
+        (21_000, Fact::Published(1)),
+        (21_000 + gap, Fact::Handled(vec![1])),
+        (100_000, phase(Phase::Stop)),
+    ]);
+    let findings = judge(plan, &history);
+    findings.iter().any(|it| it.signature.starts_with("prompt"))
+}
+
+#[test]
 fn retained_messages_take_one_round_trip_more() {
     let mut plan = stored_plan("distant-survivor-starts-its-consumer-late");
     let crash = plan.steps[0].event;
     assert_eq!(floor(&plan, crash, 5_120), Some(1_200));
-    let is_late = |plan: &Plan, gap: u64| {
-        let history = History(vec![
-            (0, phase(Phase::Start)),
-            (20_000, phase(Phase::Event(crash))),
-            (20_000, Fact::Lease(5_120)),
-            (20_100, Fact::FaultsEnded),
-            (21_000, Fact::Published(1)),
-            (21_000 + gap, Fact::Handled(vec![1])),
-            (100_000, phase(Phase::Stop)),
-        ]);
-        let findings = judge(plan, &history);
-        findings.iter().any(|it| it.signature.starts_with("prompt"))
-    };
-    assert!(!is_late(&plan, 5_200) && is_late(&plan, 5_201));
+    assert!(!is_consumer_late(&plan, 5_200) && is_consumer_late(&plan, 5_201));
     plan.work = Work::Consume(Consumer::default());
-    assert!(!is_late(&plan, 4_900) && is_late(&plan, 4_901));
+    assert!(!is_consumer_late(&plan, 4_900) && is_consumer_late(&plan, 4_901));
 }
 
 #[test]
