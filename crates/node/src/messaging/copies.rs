@@ -16,8 +16,10 @@ use mqtt::{Incoming, Qos};
 use super::filter;
 use super::message::checksum;
 
-/// The identifier of the SUBSCRIBE that replaces filters. All others are above it.
+/// The identifier of the SUBSCRIBE that replaces filters, and that of a new filter afterwards if it overlaps no other.
+/// The hashed ones are above them.
 const REPLACING: usize = 1;
+const REPLACEMENT: usize = 2;
 const MAX_ID: usize = (1 << 28) - 1;
 
 /// The filters of one SUBSCRIBE, and its subscription identifier.
@@ -73,6 +75,9 @@ impl Copies {
             packets.push((vec![(filter.clone(), Qos::AtLeastOnce)], id));
             self.earlier.insert(id, earlier);
         }
+        let replacements = plain.extract_if(.., |it| overlaps(it, &replaced));
+        let replacements = Vec::from_iter(replacements.map(|it| (it, Qos::AtLeastOnce)));
+        packets.extend((!replacements.is_empty()).then_some((replacements, REPLACEMENT)));
         (packets, plain)
     }
 
@@ -156,6 +161,10 @@ fn identify(filters: &[String]) -> impl Iterator<Item = (&String, usize, Vec<Str
         filters.iter().find(overlaps)?;
         let earlier = Vec::from_iter(filters[..index].iter().filter(overlaps).cloned());
         let hash = checksum(filter, earlier.join("\0").as_bytes()) as usize;
-        Some((filter, REPLACING + 1 + hash % (MAX_ID - REPLACING), earlier))
+        Some((
+            filter,
+            REPLACEMENT + 1 + hash % (MAX_ID - REPLACEMENT),
+            earlier,
+        ))
     })
 }
