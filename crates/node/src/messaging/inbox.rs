@@ -87,6 +87,8 @@ struct Connection {
     leadership: Arc<Leadership>,
     /// How many filters the broker has yet to grant.
     pending: usize,
+    /// All filters are granted, and differ from the recorded ones.
+    is_record_due: bool,
     /// Set while the SUBSCRIBE is put off. The filters count as granted meanwhile.
     subscribe_by: Option<Instant>,
     /// Whether any message has come that needs an acknowledgement.
@@ -164,6 +166,9 @@ impl<'a> Inbox<'a> {
 
     /// Fills the window with the messages that are waiting, and waits if there are none.
     async fn receive(&mut self, leadership: &Arc<Leadership>) -> Result<()> {
+        if self.connection.as_ref().is_some_and(|it| it.is_record_due) {
+            Box::pin(self.record_filters()).await;
+        }
         loop {
             poll_fn(|cx| self.slice.poll_proceed(cx)).await;
             let Some(connection) = &mut self.connection else {
@@ -240,7 +245,12 @@ impl<'a> Inbox<'a> {
                 Event::Subscribed { .. } | Event::SubscribeRefused { .. } => {
                     connection.pending -= 1;
                     if connection.pending == 0 && out.is_active() {
-                        Box::pin(self.on_subscribed(&out)).await;
+                        self.consumer.set_step(Step::Waiting);
+                        connection.is_record_due = self.recorded.is_outdated;
+                        // That takes round trips, for which a first batch need not wait.
+                        if connection.window.is_empty() {
+                            Box::pin(self.record_filters()).await;
+                        }
                     }
                 }
                 event => self.on_event(event)?,
@@ -347,6 +357,7 @@ impl<'a> Inbox<'a> {
                 window: Window::new(out.clone()),
                 leadership: Arc::clone(leadership),
                 pending: consumer.filters.len(),
+                is_record_due: false,
                 subscribe_by: None,
                 awaits_ack: false,
                 has_overflowed: false,
@@ -461,12 +472,15 @@ impl<'a> Inbox<'a> {
         ));
     }
 
-    async fn on_subscribed(&mut self, out: &Output) {
-        self.consumer.set_step(Step::Waiting);
-        if self.recorded.is_outdated {
-            self.learn_dropped_filters(out).await;
+    async fn record_filters(&mut self) {
+        if let Some(connection) = &mut self.connection
+            && std::mem::take(&mut connection.is_record_due)
+            && connection.window.out.is_active()
+        {
+            let out = connection.window.out.clone();
+            self.learn_dropped_filters(&out).await;
             self.losses.report(|| out.kv(), false).await;
-            self.recorded.replace(self.consumer, out).await;
+            self.recorded.replace(self.consumer, &out).await;
         }
     }
 
