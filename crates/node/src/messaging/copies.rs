@@ -100,7 +100,7 @@ impl Copies {
         if !ids.is_empty() && ids.iter().all(gives_way) {
             return Kind::Copy;
         }
-        let Some(id) = message.packet_id else {
+        let Some(id) = message.packet_id.filter(|_| *ids != [REPLACEMENT]) else {
             return if ids.contains(&REPLACING) {
                 Kind::Copy
             } else {
