@@ -42,9 +42,15 @@ fn simulated() -> Option<Duration> {
 /// Only Linux has separate clocks for the time awake and the time in suspend.
 static CLOCK: replica::SteadyClock = replica::SteadyClock::new();
 
-/// Returns how much of the last reading of [`now`] the machine has spent in suspend, or zero if that is unknown.
-pub(crate) fn suspended() -> Duration {
-    simulated().map_or_else(|| CLOCK.suspended(), |_| Duration::ZERO)
+/// Returns [`now`], and how much of it the machine has spent in suspend, or zero if that is unknown.
+pub(crate) fn now_and_suspended() -> (Time, Duration) {
+    let suspended = || simulated().map_or_else(|| CLOCK.suspended(), |_| Duration::ZERO);
+    loop {
+        let (before, now) = (suspended(), now());
+        if suspended() == before {
+            return (now, before);
+        }
+    }
 }
 
 #[cfg(any(target_os = "linux", target_os = "android"))]

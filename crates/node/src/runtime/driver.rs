@@ -201,7 +201,7 @@ impl Driver {
         }
         let cancel = self.state.callers.gone().map(Input::Cancel);
         let inputs = cancel.into_iter().chain(inputs);
-        let effects = self.replica.step(inputs, self.environment(now));
+        let effects = self.replica.step(inputs, self.environment());
         if let Some(direct) = &mut self.direct {
             direct.learn(&mut self.replica);
         }
@@ -308,11 +308,12 @@ impl Driver {
         self.state.inputs.push(Input::Leave);
     }
 
-    fn environment(&self, now: Time) -> Environment {
+    fn environment(&self) -> Environment {
+        let (now, suspended) = clock::now_and_suspended();
         let (messages, bytes) = self.sessions.links.backlog();
         Environment {
             now,
-            suspended: clock::suspended(),
+            suspended,
             wall_clock: clock::since_epoch(),
             backlog: Backlog { messages, bytes },
         }
@@ -816,9 +817,7 @@ impl Driver {
     async fn close(&mut self, result: &Result<()>) {
         self.shared.set_leases(Leases::default());
         if result.is_err() {
-            let effects = self
-                .replica
-                .step([Input::Shutdown], self.environment(clock::now()));
+            let effects = self.replica.step([Input::Shutdown], self.environment());
             for effect in effects {
                 match effect {
                     _ if name_is_taken(result) => {}

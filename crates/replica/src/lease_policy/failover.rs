@@ -12,6 +12,7 @@ use raft::{AgreedSettings, LeaseSource, Measured, NodeKey, Options, Settings};
 use crate::context::Context;
 use crate::failover::Failover;
 use crate::interface::{Event, LeaseReason};
+use crate::lease_policy::stalls::find_older_release;
 use crate::lease_policy::{LeaseChange, LeasePolicy};
 
 /// A lease must last this many round trips to be chosen, or to be kept.
@@ -103,7 +104,7 @@ impl LeasePolicy {
     fn lease_limit(&self, cx: &Context) -> Duration {
         match self.shorter_failover {
             None => Duration::MAX,
-            Some((lease, key)) if cx.endpoint.peers.knows_long_lease(key) == Some(false) => lease,
+            Some((lease, _)) if find_older_release(cx).is_some() => lease,
             Some(_) => Settings::LONG_LEASE,
         }
     }
