@@ -2,6 +2,7 @@
 //!
 //! Each uses a connection of its own and gives up silently, because a broker may answer a forbidden topic by hanging up.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -47,9 +48,10 @@ pub(crate) async fn warn_of_trusted_broker(
             Some(AsTiebreaker::Bridged(_)) => break "it has a bridge".to_owned(),
             Some(AsTiebreaker::OneProcess(_)) => {
                 if endpoint.has_spare_connections()
+                    && !shared.retains_nothing.load(Ordering::Relaxed)
                     && finds_other_broker(endpoint, topics).await == Some(true)
                 {
-                    break "a node of this cluster has used another process, as across a bridge"
+                    break "a node of this cluster seems to have used another one, as across a bridge (unless the broker removes idle sessions)"
                         .to_owned();
                 }
                 was_single = true;
@@ -83,16 +85,22 @@ async fn inspect(endpoint: &Endpoint) -> Option<AsTiebreaker> {
 async fn finds_other_broker(endpoint: &Endpoint, topics: &Topics) -> Option<bool> {
     let topic = mark::topic(topics);
     let (publisher, mut events) = connect(endpoint, &[&topic]).await?;
-    let mut marks = collect(&mut events, CONNECT_TIMEOUT, STATUS_PAUSE).await;
-    if marks.is_empty() {
+    timeout(CONNECT_TIMEOUT, publisher.flushed()).await.ok()?;
+    // Without its echo the topic is forbidden, and a session would stay behind without a mark.
+    (publisher.publish(&*topic, Bytes::new(), Qos::AtMostOnce, false)).ok()?;
+    let last_mark = |all: Vec<Incoming>| all.into_iter().rfind(|it| !it.payload.is_empty());
+    let messages = collect(&mut events, CONNECT_TIMEOUT, SYSTEM_PAUSE).await;
+    if messages.is_empty() {
+        publisher.disconnect().await;
+        return None;
+    }
+    let mut mark = last_mark(messages);
+    if mark.is_none() {
         mark::leave(endpoint, &publisher, &topic).await?;
         // Nodes on two brokers may both have found none. At least one of them gets the other's mark last.
-        marks = collect(&mut events, SYSTEM_PAUSE, SYSTEM_PAUSE).await;
+        mark = last_mark(collect(&mut events, SYSTEM_PAUSE, SYSTEM_PAUSE).await);
     }
-    let is_local = match marks.last().filter(|it| !it.payload.is_empty()) {
-        Some(last) => mark::is_local(endpoint, &last.payload).await?,
-        None => true,
-    };
+    let is_local = mark::is_local(endpoint, &mark?.payload).await?;
     if !is_local {
         // The other side then finds out too, and a mark whose session the broker has removed is replaced.
         mark::leave(endpoint, &publisher, &topic).await;

@@ -5,12 +5,14 @@
 //! The rule needs no memory of earlier messages, so it holds across leaders.
 //!
 //! When a rollout replaces a filter by one that overlaps it, a single SUBSCRIBE adds the new filter and lowers the old one
-//! to QoS 0. From that instant the old filter's copies can be told by their QoS, until it is removed.
+//! to QoS 0. From that instant the old filter's copies can be told by their QoS, until it is removed. Messages that
+//! are published with QoS 0 in that round trip are lost, as in the rest of the failover.
 //!
 //! A broker without identifiers sends its copies one after the other, so these can only be suspected.
 
 use std::collections::HashMap;
 
+use bytes::Bytes;
 use mqtt::{Incoming, Qos};
 
 use super::filter;
@@ -33,17 +35,15 @@ pub(super) enum Kind {
     Doubtful,
 }
 
-/// The state of one leadership.
+/// The state of one connection.
 #[derive(Default)]
 pub(super) struct Copies {
     /// For each known identifier, the filters that take precedence.
     earlier: HashMap<usize, Vec<String>>,
-    /// The filters that the session had before it was subscribed with identifiers, if they are known.
-    former: Vec<String>,
-    /// Otherwise, the dropped filters, which it has had beside the new ones for a moment.
-    dropped: Vec<String>,
-    /// The last message's packet id and checksum, if several filters match it, and whether its identifier was known.
-    last: Option<(u16, u32, bool)>,
+    /// The filters that may have delivered without an identifier.
+    unidentified: Vec<String>,
+    /// The last message's packet id, topic and payload, and whether it may have a copy.
+    last: Option<(u16, String, Bytes, bool)>,
 }
 
 impl Copies {
@@ -64,76 +64,82 @@ impl Copies {
             let old = replaced.iter().map(|it| (it.clone(), Qos::AtMostOnce));
             packets.push((new.chain(old).collect(), REPLACING));
         }
-        self.former = former.to_vec();
-        // The backlog still has the former identifiers.
-        for (_, id, earlier) in identify(former) {
-            self.earlier.insert(id, earlier);
-        }
         let mut plain = filters.to_vec();
-        for (filter, id, earlier) in identify(filters) {
+        for (filter, id, _) in identify(filters) {
             plain.retain(|it| it != filter);
             packets.push((vec![(filter.clone(), Qos::AtLeastOnce)], id));
-            self.earlier.insert(id, earlier);
         }
         let replacements = plain.extract_if(.., |it| overlaps(it, &replaced));
         let replacements = Vec::from_iter(replacements.map(|it| (it, Qos::AtLeastOnce)));
         packets.extend((!replacements.is_empty()).then_some((replacements, REPLACEMENT)));
+        self.learn(filters);
+        self.learn(former);
         (packets, plain)
     }
 
-    pub(super) fn on_filters_dropped(&mut self, filters: &[String]) {
-        let is_new = |it: &&String| self.former.is_empty() && !self.dropped.contains(it);
-        let new = Vec::from_iter(filters.iter().filter(is_new).cloned());
-        self.dropped.extend(new);
+    /// Learns the identifiers of a list of filters. A backlog can have those of an earlier one.
+    pub(super) fn learn(&mut self, filters: &[String]) {
+        let identified = identify(filters).map(|(_, id, earlier)| (id, earlier));
+        self.earlier.extend(identified);
+    }
+
+    /// These filters may deliver, or have delivered, without an identifier.
+    pub(super) fn expect_unidentified(&mut self, filters: &[String]) {
+        self.unidentified.extend_from_slice(filters);
+        self.unidentified.sort_unstable();
+        self.unidentified.dedup();
     }
 
     /// Judges the messages in their order.
     pub(super) fn judge(&mut self, message: &Incoming, filters: &[String]) -> Kind {
-        let (ids, last) = (&message.subscription_ids, self.last.take());
-        let matches = |filter: &String| filter::matches(filter, &message.topic);
-        let gives_way = |id| {
-            self.earlier
-                .get(id)
-                .is_some_and(|it| it.iter().any(matches))
-        };
+        let (ids, last) = (&message.subscription_ids[..], self.last.take());
+        let covers = |filter: &String| filter::covers(filter, &message.topic);
+        let gives_way = |id| self.earlier.get(id).is_some_and(|it| it.iter().any(covers));
         // A broker may also send one message with the identifiers of all its subscriptions.
         if !ids.is_empty() && ids.iter().all(gives_way) {
             return Kind::Copy;
         }
-        let Some(id) = message.packet_id.filter(|_| *ids != [REPLACEMENT]) else {
+        let Some(id) = message.packet_id else {
             return if ids.contains(&REPLACING) {
                 Kind::Copy
             } else {
                 Kind::Original
             };
         };
-        // A new filter that overlaps another never delivers without an identifier.
-        let filters = match ids.is_empty() && !self.former.is_empty() {
-            true => &self.former,
-            false => filters,
+        let has_several =
+            |all: &[String]| all.len() > 1 && all.iter().filter(|it| covers(it)).count() > 1;
+        let may_have_copy = match ids {
+            [] => has_several(&self.unidentified),
+            [REPLACING] => has_several(filters),
+            [REPLACEMENT] => false,
+            [id] => !self.earlier.contains_key(id),
+            _ => false,
         };
-        let all = filters.iter().chain(&self.dropped);
-        if filters.len() + self.dropped.len() < 2 || all.filter(|it| matches(it)).count() < 2 {
-            return Kind::Original;
+        let (topic, payload) = (&message.topic, &message.payload);
+        let is_doubtful =
+            last.is_some_and(|(last_id, last_topic, last_payload, may_be_original)| {
+                (may_have_copy || may_be_original)
+                    && (last_id % u16::MAX + 1, &last_topic, &last_payload) == (id, topic, payload)
+            });
+        if may_have_copy || filters.len() > 1 {
+            self.last = Some((id, topic.clone(), payload.clone(), may_have_copy));
         }
-        let is_known = ids.iter().any(|id| self.earlier.contains_key(id));
-        let sum = checksum(&message.topic, &message.payload);
-        self.last = Some((id, sum, is_known));
-        match last {
-            Some((last_id, last_sum, was_known))
-                if (last_id % u16::MAX + 1, last_sum) == (id, sum) && !(is_known && was_known) =>
-            {
-                Kind::Doubtful
-            }
-            _ => Kind::Original,
+        if is_doubtful {
+            Kind::Doubtful
+        } else {
+            Kind::Original
         }
     }
+}
+
+pub(super) fn has_overlap(filters: &[String]) -> bool {
+    identify(filters).next().is_some()
 }
 
 /// Orders filters that overlap by their age in the session, so that a new one never takes precedence over an old one.
 pub(super) fn by_age(filters: &[String], former: &[String]) -> Vec<String> {
     let mut ordered = filters.to_vec();
-    if identify(filters).next().is_some() {
+    if has_overlap(filters) {
         ordered.sort_by_key(|it| {
             former
                 .iter()

@@ -16,7 +16,9 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use mqtt::{DisconnectReason, Event, Events, Incoming, Persistence, Qos, SessionSetup, rt};
+use mqtt::{
+    DisconnectReason, Event, Events, Incoming, Persistence, Publisher, Qos, SessionSetup, rt,
+};
 use replica::Step;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep, timeout};
@@ -151,7 +153,6 @@ impl<'a> Inbox<'a> {
                 .await;
         }
         self.losses.on_lead_ended();
-        self.copies = Copies::default();
         self.has_begun = false;
         self.close().await;
     }
@@ -239,6 +240,7 @@ impl<'a> Inbox<'a> {
                 Event::SubscribeRefused { ref filter, .. }
                     if self.consumer.filters.contains(filter) =>
                 {
+                    Box::pin(self.restore_former_filters(&out)).await;
                     self.on_event(event)?;
                 }
                 // A former filter may be forbidden by now.
@@ -343,14 +345,17 @@ impl<'a> Inbox<'a> {
             };
             let fetching = async {
                 let prepared = Box::pin(Prepared::fetch(consumer, &kv));
-                Ok(tokio::join!(prepared, self.recorded.load(consumer), self.losses.load()).0)
+                let recording = Box::pin(self.recorded.prepare(consumer, &kv));
+                let (prepared, recorded, ()) =
+                    tokio::join!(prepared, recording, self.losses.load());
+                Ok(recorded.and(prepared))
             };
             let ((), prepared) = tokio::try_join!(connecting, fetching)?;
             self.node_connects = connects.max(1);
             if !publisher.is_resumed() {
                 self.on_new_session();
             }
-            self.losses.on_connected(publisher.is_resumed());
+            self.losses.on_connected(&publisher);
             let out = Output::new(publisher, leadership);
             let mut connection = Connection {
                 events,
@@ -381,16 +386,11 @@ impl<'a> Inbox<'a> {
         let (consumer, out) = (self.consumer, connection.window.out.clone());
         let (options, publisher) = (&consumer.options, out.publisher());
         let was_subscribed = publisher.is_resumed() && self.recorded.are_current();
-        let has_lost_keys = publisher.is_resumed() && !self.recorded.exist();
+        let has_lost_keys = publisher.is_resumed() && self.recorded.was_missing;
         prepared.use_copies(consumer, has_lost_keys).await;
         self.has_begun &= publisher.is_resumed();
         let (is_beginning, will) = (options.retained && !self.has_begun, availability(options));
-        let (packets, plain) = match publisher.has_subscription_ids() {
-            true => self
-                .copies
-                .plan(&self.recorded.wanted(consumer), &self.recorded.list()),
-            false => (Vec::new(), consumer.filters.clone()),
-        };
+        let (packets, plain) = self.plan_subscriptions(publisher);
         let subscribing = async {
             let may_wait = was_subscribed && !publisher.is_v5();
             if let Some(loaded) = prepared.exact {
@@ -458,6 +458,36 @@ impl<'a> Inbox<'a> {
         Ok(())
     }
 
+    /// Returns the packets with subscription identifiers, and the filters that need none.
+    fn plan_subscriptions(&mut self, publisher: &Publisher) -> (Vec<Packet>, Vec<String>) {
+        let (wanted, former) = (self.recorded.wanted(self.consumer), self.recorded.list());
+        self.copies = Copies::default();
+        let (packets, plain) = match publisher.has_subscription_ids() {
+            true => self.copies.plan(&wanted, &former),
+            false => (Vec::new(), wanted.clone()),
+        };
+        self.copies.expect_unidentified(&plain);
+        self.copies.expect_unidentified(&former);
+        self.losses
+            .on_filters_dropped(self.recorded.dropped(self.consumer));
+        let is_changing = wanted != former;
+        self.copies
+            .learn(self.losses.former_overlap(former, is_changing));
+        (packets, plain)
+    }
+
+    /// Undoes the lowering of former filters to QoS 0, after the broker has refused a new one.
+    async fn restore_former_filters(&mut self, out: &Output) {
+        let dropped = self.recorded.dropped(self.consumer);
+        if !dropped.is_empty() {
+            let _ =
+                (out.publisher()).subscribe(dropped.into_iter().map(|it| (it, Qos::AtLeastOnce)));
+            out.publisher().flushed_unless_ended().await;
+            self.losses.add(0);
+            self.losses.report(|| out.kv(), false).await;
+        }
+    }
+
     fn on_new_session(&mut self) {
         let id = self.consumer.client_id();
         if !self.recorded.exist() {
@@ -491,7 +521,7 @@ impl<'a> Inbox<'a> {
             self.on_new_session();
         }
         let dropped = self.recorded.dropped(self.consumer);
-        self.copies.on_filters_dropped(&dropped);
+        self.copies.expect_unidentified(&dropped);
         self.losses.on_filters_dropped(dropped);
     }
 

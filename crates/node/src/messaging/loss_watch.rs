@@ -12,7 +12,7 @@ use replica::consumer::{LossCounter, Losses};
 use replica::{Action, Transaction};
 
 use super::consumer::Consumer;
-use super::filter;
+use super::{copies, filter};
 use crate::clock;
 use crate::handle::work_monitor::wall_clock;
 use crate::state::kv::Kv;
@@ -33,6 +33,7 @@ pub(super) struct LossWatch<'a> {
     consumer: &'a Consumer,
     losses: Losses,
     counter: LossCounter,
+    is_v5: bool,
     /// The topic of the last message that had a packet id.
     last_topic: String,
     /// The filters that this leader has dropped. For a moment the session had them beside the present ones.
@@ -54,6 +55,7 @@ impl<'a> LossWatch<'a> {
             consumer,
             losses: Losses::default(),
             counter: LossCounter::default(),
+            is_v5: false,
             last_topic: String::new(),
             dropped_filters: Vec::new(),
             missing: 0,
@@ -81,8 +83,9 @@ impl<'a> LossWatch<'a> {
         self.show();
     }
 
-    pub(super) fn on_connected(&mut self, is_resumed: bool) {
-        match is_resumed {
+    pub(super) fn on_connected(&mut self, publisher: &Publisher) {
+        self.is_v5 = publisher.is_v5();
+        match publisher.is_resumed() {
             true => self.counter.on_resumed(),
             false => self.counter = LossCounter::default(),
         }
@@ -101,6 +104,17 @@ impl<'a> LossWatch<'a> {
             .filter(|it| !self.dropped_filters.contains(it))
             .collect::<Vec<_>>()
         {
+            if !self
+                .consumer
+                .filters
+                .iter()
+                .any(|new| filter::covers(new, &filter))
+            {
+                self.consumer.warn(&format!(
+                    "this node lacks the filter {filter:?} of the last leader, so it unsubscribes and those messages are lost; \
+                     unless you have removed that filter, run the same version on all nodes"
+                ));
+            }
             let former = &mut self.losses.former_filters;
             former.retain(|it| *it != filter);
             former.insert(0, filter.clone());
@@ -108,6 +122,14 @@ impl<'a> LossWatch<'a> {
             self.dropped_filters.push(filter);
             self.is_unsaved = true;
         }
+    }
+
+    /// Records the session's `former` filters if they overlap, and returns the last list that did.
+    pub(super) fn former_overlap(&mut self, former: Vec<String>, is_changing: bool) -> &[String] {
+        if is_changing && copies::has_overlap(&former) {
+            (self.losses.former_overlap, self.is_unsaved) = (former, true);
+        }
+        &self.losses.former_overlap
     }
 
     pub(super) fn is_of_former_filter(&self, topic: &str) -> bool {
@@ -126,7 +148,12 @@ impl<'a> LossWatch<'a> {
             .on_message(id, is_redelivered, &mut self.losses);
         if missing > 0 {
             // With MQTT 3.1.1, Mosquitto 2.0 also skips an id for each further filter that a message matches.
-            self.missing += missing.saturating_sub(self.further_matches() as u64);
+            let skipped = if self.is_v5 {
+                0
+            } else {
+                self.further_matches()
+            };
+            self.missing += missing.saturating_sub(skipped as u64);
         }
         topic.clone_into(&mut self.last_topic);
     }

@@ -4,12 +4,16 @@ use replica::{Action, Transaction};
 use tokio::time::timeout;
 
 use super::consumer::Consumer;
-use super::{Output, copies, filter};
+use super::{Output, copies};
+use crate::error::Result;
+use crate::state::kv::Kv;
 
 #[derive(Default)]
 pub(super) struct RecordedFilters {
     /// The filters of the session, separated by NUL, or `None` if it is not known to exist.
     record: Option<String>,
+    /// Whether the cluster had no record when the connection began.
+    pub(super) was_missing: bool,
     /// Whether the cluster's key has to be written.
     pub(super) is_outdated: bool,
     /// Whether the broker's retained copy has to be written.
@@ -17,11 +21,34 @@ pub(super) struct RecordedFilters {
 }
 
 impl RecordedFilters {
-    pub(super) async fn load(&mut self, consumer: &Consumer) {
+    /// Reads the record, and adds any new filters to it before they are subscribed. The next leader could not remove them
+    /// otherwise, if this one fails.
+    pub(super) async fn prepare(&mut self, consumer: &Consumer, kv: &Kv) -> Result<()> {
+        self.load(consumer).await;
+        self.was_missing = !self.exist();
+        if self.was_missing && copies::has_overlap(&consumer.filters) {
+            // Their identifiers depend on their recorded order.
+            let copy = consumer.swap_retained(consumer.topic(""), None).await;
+            self.record = copy.filter(|it| !it.is_empty());
+        }
+        let (mut all, wanted) = (self.list(), self.wanted(consumer));
+        let new = Vec::from_iter(wanted.into_iter().filter(|it| !all.contains(it)));
+        if self.exist() && !new.is_empty() {
+            // The empty item keeps the record from looking current.
+            all.extend(new.into_iter().chain([String::new()]));
+            kv.transact(Transaction::of([Action::put(
+                consumer.key(),
+                all.join("\0"),
+            )]))
+            .await?;
+        }
+        Ok(())
+    }
+
+    async fn load(&mut self, consumer: &Consumer) {
         if let Ok(record) = consumer.node.get_str(&consumer.key()).await {
-            let is_missing = record.is_none();
-            self.record = record.or(self.record.take());
-            self.is_outdated = is_missing || self.list() != self.wanted(consumer);
+            self.record = record.clone().or(self.record.take());
+            self.is_outdated = record != Some(self.wanted(consumer).join("\0"));
             self.is_copy_outdated = self.is_outdated;
         }
     }
@@ -71,14 +98,6 @@ impl RecordedFilters {
     pub(super) async fn replace(&mut self, consumer: &Consumer, out: &Output) {
         let (publisher, kv) = (out.publisher(), out.kv());
         let dropped = self.dropped(consumer);
-        for old in &dropped {
-            if !consumer.filters.iter().any(|new| filter::covers(new, old)) {
-                consumer.warn(&format!(
-                    "this node lacks the filter {old:?} of the last leader, so it unsubscribes and those messages are lost; \
-                     unless you have removed that filter, run the same version on all nodes"
-                ));
-            }
-        }
         publisher.unsubscribe_inherited(dropped);
         if timeout(kv.timeout(), publisher.flushed()).await.is_ok() {
             let filters = self.wanted(consumer).join("\0");

@@ -32,6 +32,9 @@ pub struct Losses {
     gaps: VecDeque<(u16, u16)>,
     /// Filters that the session had before, and whose messages may still be queued.
     pub former_filters: Vec<String>,
+    /// The last such list in which filters overlapped. Queued messages may still have its subscription identifiers.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub former_overlap: Vec<String>,
 }
 
 impl Losses {

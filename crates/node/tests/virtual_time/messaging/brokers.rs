@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use raft_over_mqtt::messaging::{ConsumeOptions, Messaging, Properties, PublishOptions};
 use raft_over_mqtt::testing::{BrokerQuirks, TestCluster};
-use raft_over_mqtt::{RaftNode, Result, Version};
+use raft_over_mqtt::{Error, RaftNode, Result, Version};
 use testkit::Text;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
@@ -206,6 +206,36 @@ async fn equal_messages_count_once_while_the_filters_change() {
     pulses.await.unwrap();
     expect_total(&node, 1_000).await;
     assert!(!has_warned(&node, "twice"), "{:#?}", node.log_lines(0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_rollback_removes_the_filter_of_a_version_that_failed_at_once() {
+    let (_cluster, node, client) = start(Version::V5, |it| it.copies_for_each_filter = true).await;
+    stop(count_on(&node, &["hall/heat"], exactly()).await).await;
+    client.publish("hall/heat", "1").await.unwrap();
+    let failing = node.consume_with("test", ["hall/#"], exactly(), async |_, _| {
+        sleep(5 * ROUND_TRIP).await;
+        Err(Error::Refused("a bug".to_owned()))
+    });
+    within(SOON, failing).await.unwrap_err();
+    count_on(&node, &["hall/heat"], exactly()).await;
+    for topic in ["hall/heat", "hall/light"] {
+        client.publish(topic, "2").await.unwrap();
+    }
+    expect_total(&node, 2).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_later_leader_knows_the_copies_of_former_filters() {
+    let (_cluster, node, client) = start(Version::V5, |it| it.copies_for_each_filter = true).await;
+    stop(count_on(&node, &["+/heat", "hall/#"], exactly()).await).await;
+    for _ in 0..2_000 {
+        client.publish("hall/heat", "1").await.unwrap();
+    }
+    stop(count_on(&node, &["hall/#"], exactly()).await).await;
+    assert_ne!(node.get_str("total").await.unwrap().unwrap(), "2000");
+    count_on(&node, &["hall/#"], exactly()).await;
+    expect_total(&node, 2_000).await;
 }
 
 #[tokio::test(start_paused = true)]
