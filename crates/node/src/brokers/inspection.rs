@@ -68,7 +68,7 @@ pub(crate) async fn warn_of_trusted_broker(
         status.wait_for(|it| !it.connected).await.ok()?;
     };
     endpoint.log.warn(&format!(
-"`elect` trusts the broker to be a single process, but {doubt}. On a broker cluster or across a bridge, two nodes can lead during a partition. Set `replicas` to be safe on any broker, or `single_broker` (`singleBroker` in JavaScript) if all nodes use one broker process. See docs/production.md"
+"`elect` trusts the broker to be a single process, but {doubt}. On a broker cluster or across a bridge, two nodes can lead during a partition. Set `replicas` to be safe on any broker, or `single_broker` (`singleBroker` in JavaScript) if all nodes use one broker process. A consumer needs all nodes on the same end of a bridge. See docs/production.md"
     ));
     None
 }

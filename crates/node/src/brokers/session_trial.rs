@@ -56,17 +56,7 @@ impl SessionTrial {
             {
                 Ok(second) => second.map(|_| true)?,
                 // Unless the link has stalled.
-                Err(_) => {
-                    resumed
-                        .publisher
-                        .unsubscribe_inherited(vec![self.topic.clone()]);
-                    timeout(ANSWER_TIMEOUT, resumed.publisher.flushed())
-                        .await
-                        .ok()?;
-                    resumed.publisher.epoch()?;
-                    std::iter::from_fn(|| resumed.events.try_next())
-                        .any(|it| matches!(it, Event::Message(it) if is_ours(&it)))
-                }
+                Err(_) => self.has_further_message(&mut resumed).await?,
             };
         }
         resumed.publisher.disconnect().await;
@@ -119,6 +109,32 @@ impl SessionTrial {
         }
         second.publisher.disconnect().await;
         Some(is_in_sequence && repeats > 0)
+    }
+
+    /// Returns whether a client of MQTT 3.1.1 gets a copy of a message for each filter that matches. With MQTT 5 there is
+    /// no result.
+    pub(crate) async fn sends_copies(&self) -> Option<bool> {
+        let mut client = Client::connect(self.options.clone(), &self.client_ids[1]).await?;
+        let mut has_copy = None;
+        if !client.publisher.is_v5() {
+            client.subscribe(&self.topic).await?;
+            client.subscribe(&format!("{}/#", self.topic)).await?;
+            self.publish(&client).await?;
+            client.message(|it| it.payload == self.payload).await?;
+            has_copy = self.has_further_message(&mut client).await;
+        }
+        client.publisher.disconnect().await;
+        has_copy
+    }
+
+    /// Returns whether a test message is among all that the broker has sent so far, and ends the subscription.
+    async fn has_further_message(&self, client: &mut Client) -> Option<bool> {
+        let Client { publisher, events } = client;
+        publisher.unsubscribe_inherited(vec![self.topic.clone()]);
+        timeout(ANSWER_TIMEOUT, publisher.flushed()).await.ok()?;
+        publisher.epoch()?;
+        let mut events = std::iter::from_fn(|| events.try_next());
+        Some(events.any(|it| matches!(it, Event::Message(it) if it.payload == self.payload)))
     }
 
     fn persistent(&self) -> Options {

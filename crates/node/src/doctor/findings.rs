@@ -135,6 +135,8 @@ pub enum Finding {
     KeepsMessages(bool),
     /// The broker's packet ids do not identify a session's messages, so a consumer can count neither exactly nor its losses.
     ReusesPacketIds,
+    /// With MQTT 3.1.1, the broker sends a message once for each filter that matches it.
+    SendsCopies,
     /// The test timed out, so this check and all later ones were skipped.
     NoTime(&'static str),
     /// The examination was stopped before its end.
@@ -308,7 +310,7 @@ impl Finding {
             Finding::Connected { version: "5", .. } => Fine,
             Finding::Connected { .. } | Finding::NameTaken => Advice,
             Finding::RetainedWithoutWildcards | Finding::OneSession => Advice,
-            Finding::PacketLimit { .. } | Finding::ReusesPacketIds => Advice,
+            Finding::PacketLimit { .. } | Finding::ReusesPacketIds | Finding::SendsCopies => Advice,
             Finding::SilentToVersion5(_) => Warning,
             Finding::NoTime(_) | Finding::Interrupted | Finding::NotLoggedIn => Warning,
             Finding::NotConnected(_) | Finding::WillRefused(_) | Finding::NoStatusForAuto => Fault,

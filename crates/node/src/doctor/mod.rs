@@ -469,6 +469,9 @@ impl Examination {
         if let Ok(Some(false)) = tokio::time::timeout_at(self.deadline, trial.keeps_ids()).await {
             self.found(Finding::ReusesPacketIds);
         }
+        if let Ok(Some(true)) = tokio::time::timeout_at(self.deadline, trial.sends_copies()).await {
+            self.found(Finding::SendsCopies);
+        }
     }
 
     /// Whether no running node's session would end.

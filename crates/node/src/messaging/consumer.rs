@@ -9,7 +9,7 @@ use std::fmt::Display;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use replica::consumer::{BatchSize, SHOWN_FOR};
+use replica::consumer::BatchSize;
 use replica::{Action, ConsumerProgress, KeyRange, Step, Transaction};
 
 use super::stored_attempts::{COPY, PASS_COPY};
@@ -371,11 +371,6 @@ impl Consumer {
                 "waiting, since the handler cannot take messages now: {cause}"
             ));
         }
-    }
-
-    /// Shows for a while that messages may have been counted twice.
-    pub(super) fn doubt_count(&self) {
-        self.update(|it| it.doubted_until = clock::now() + SHOWN_FOR);
     }
 
     pub(super) fn end_wait(&self) {

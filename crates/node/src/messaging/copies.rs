@@ -54,7 +54,8 @@ impl Copies {
         filters: &[String],
         former: &[String],
     ) -> (Vec<Packet>, Vec<String>) {
-        let overlaps = |one: &str, others: &[String]| others.iter().any(|it| may_double(one, it));
+        let overlaps =
+            |one: &str, others: &[String]| others.iter().any(|it| filter::overlap(one, it));
         let is_replaced = |it: &&String| !filters.contains(it) && overlaps(it, filters);
         let replaced = Vec::from_iter(former.iter().filter(is_replaced).cloned());
         let mut packets = Vec::new();
@@ -150,7 +151,7 @@ pub(super) fn by_age(filters: &[String], former: &[String]) -> Vec<String> {
     ordered
 }
 
-/// Whether a message can arrive for both filters. A shared subscription's copy may go to another client instead.
+/// Whether each message that both filters match arrives for both. A shared subscription's copy may go to another client instead.
 fn may_double(one: &str, other: &str) -> bool {
     one != other
         && filter::overlap(one, other)

@@ -79,7 +79,7 @@ impl Exact {
         }
         if exact.is_trusted && exact.receipts.is_unsure() {
             losses.add(0);
-            consumer.doubt_count();
+            losses.doubt_count();
             consumer.warn(
                 "the broker or the cluster has gone back to an older state, so messages may be lost or counted twice; \
                  stop Mosquitto in an orderly way, or lower its autosave_interval",

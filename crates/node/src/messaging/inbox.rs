@@ -287,14 +287,14 @@ impl<'a> Inbox<'a> {
             true => Kind::Copy,
             false => self.copies.judge(&message, &self.consumer.filters),
         };
-        if kind == Kind::Doubtful {
+        if kind == Kind::Doubtful && self.consumer.traits().sends_copies.get() != Some(&false) {
             message.duplicate = true;
             if self.consumer.options.is_exact {
-                self.consumer.doubt_count();
+                self.losses.doubt_count();
             }
             self.consumer.warn_rarely("copy", || format!(
                 "two of its filters, or a new and a former one, match {:?}, so such messages may be handled and counted twice; \
-                 let no filters overlap, or use MQTT 5 on a broker with subscription identifiers",
+                 use MQTT 5, set Mosquitto's allow_duplicate_messages false, or let no filters overlap",
                 message.topic
             ));
         }
@@ -313,7 +313,7 @@ impl<'a> Inbox<'a> {
         self.consumer
             .unless_interrupted(window.expire_receipt(self.consumer, packet_id).await, out)?;
         match is_wanted {
-            true => window.push(self.consumer, message),
+            true => window.push(self.consumer, &mut self.losses, message),
             false => window.skip(packet_id),
         }
         Ok(())
@@ -498,7 +498,8 @@ impl<'a> Inbox<'a> {
         self.losses.add(0);
         self.consumer.warn(&format!(
             "the broker has forgotten the session {id}, so messages may have been lost; \
-             let it keep sessions across restarts (Mosquitto: persistence true), and allow a user several connections"
+             let it keep sessions across restarts (Mosquitto: persistence true and a persistence_location), \
+             allow a user several connections, and let all nodes use the same end of a bridge"
         ));
     }
 

@@ -174,6 +174,13 @@ impl<'a> LossWatch<'a> {
         self.show();
     }
 
+    /// Shows for a while that messages may have been counted twice.
+    pub(super) fn doubt_count(&mut self) {
+        self.losses.doubt_count(wall_clock());
+        self.is_unsaved = true;
+        self.show();
+    }
+
     pub(super) fn on_dead_letter(&mut self) {
         self.losses.dead_letters += 1;
         self.is_unsaved = true;
@@ -254,7 +261,9 @@ impl<'a> LossWatch<'a> {
 
     fn show(&self) {
         let until = clock::now() + self.losses.shown_for(wall_clock());
+        let doubted_until = clock::now() + self.losses.doubted_for(wall_clock());
         self.consumer.update(|it| {
+            it.doubted_until = doubted_until;
             (it.lost, it.loss_shown_until) = (self.losses.total, until);
             (it.dead_letters, it.expired) = (self.losses.dead_letters, self.losses.expired);
         });

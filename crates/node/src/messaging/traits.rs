@@ -14,7 +14,9 @@ use crate::brokers::session_trial::SessionTrial;
 pub(super) struct BrokerTraits {
     /// Whether a packet id identifies a message, and a gap in the ids means that messages were dropped.
     pub(super) keeps_ids: OnceLock<bool>,
-    /// Locked while that is tested. Two tests at once would see each other's messages.
+    /// Whether a message may come once for each filter that matches it. Only a test with MQTT 3.1.1 rules that out.
+    pub(super) sends_copies: OnceLock<bool>,
+    /// Locked while these are tested. Two tests at once would see each other's messages.
     id_test: AssertUnwindSafe<Mutex<()>>,
     is_unfit: AtomicBool,
     /// Whether the broker has kept a message for an absent session. Locked while the tests run.
@@ -33,6 +35,9 @@ impl BrokerTraits {
 
     /// Returns whether the broker numbers messages in sequence, and tests that if it is not known yet.
     pub(super) async fn test_ids(&self, trial: &SessionTrial) -> Option<bool> {
+        if let Some(keeps_ids) = self.keeps_ids.get() {
+            return Some(*keeps_ids);
+        }
         let _testing = self.id_test.lock().await;
         if let Some(keeps_ids) = self.keeps_ids.get() {
             return Some(*keeps_ids);
@@ -41,11 +46,21 @@ impl BrokerTraits {
         Some(*self.keeps_ids.get_or_init(|| keeps_ids))
     }
 
-    pub(super) async fn test_ids_ahead(endpoint: Arc<Endpoint>, topic: String) -> Option<bool> {
-        endpoint
-            .traits
-            .test_ids(&trial(&endpoint, topic).await?)
-            .await
+    /// Runs the tests that an exact count needs.
+    pub(super) async fn test_ids_ahead(endpoint: Arc<Endpoint>, topic: String) -> Option<()> {
+        let trial = trial(&endpoint, topic).await?;
+        endpoint.traits.test_ids(&trial).await;
+        endpoint.traits.test_copies(&trial).await;
+        Some(())
+    }
+
+    async fn test_copies(&self, trial: &SessionTrial) {
+        let _testing = self.id_test.lock().await;
+        if self.sends_copies.get().is_none() {
+            let sends_copies = trial.sends_copies().await;
+            self.sends_copies
+                .get_or_init(|| sends_copies != Some(false));
+        }
     }
 
     /// Runs the tests that have no result yet. It repeats a failed one, since the broker may have new settings.
@@ -54,6 +69,7 @@ impl BrokerTraits {
         let mut has_passed = traits.has_passed.try_lock().ok()?;
         let trial = trial(&endpoint, topic).await?;
         traits.test_ids(&trial).await;
+        traits.test_copies(&trial).await;
         if !*has_passed {
             *has_passed = trial.keeps_messages().await?;
             traits.is_unfit.store(!*has_passed, Ordering::Relaxed);

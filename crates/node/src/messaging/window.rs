@@ -115,7 +115,12 @@ impl Window {
     }
 
     /// Adds a message for the handler, unless it has been committed before.
-    pub(super) fn push(&mut self, consumer: &Consumer, incoming: Incoming) {
+    pub(super) fn push(
+        &mut self,
+        consumer: &Consumer,
+        losses: &mut LossWatch<'_>,
+        incoming: Incoming,
+    ) {
         let (packet_id, arrived) = (incoming.packet_id, incoming.arrived);
         let (has_dup_flag, mut message) = (incoming.has_dup_flag, Message::new(incoming));
         if let Some((exact, id)) = self.exact.as_mut().zip(packet_id) {
@@ -124,7 +129,7 @@ impl Window {
                 Judgement::Doubtful => message.redelivered = true,
                 Judgement::Ambiguous => {
                     message.redelivered = true;
-                    consumer.doubt_count();
+                    losses.doubt_count();
                     consumer.warn(LOST_DUP_FLAGS);
                 }
                 Judgement::New => {}

@@ -176,7 +176,7 @@ fn judge_consumer(
         Some((it, _)) if cx.now < it.loss_shown_until && it.lost == 0 => (
             active,
             "may have lost messages in the last ten minutes, or had them twice, since the broker has lost data",
-            "let the broker save its sessions (Mosquitto: persistence true), and stop it in an orderly way",
+            "let the broker save its sessions (Mosquitto: persistence true and a persistence_location), stop it in an orderly way, and let all nodes use the same end of a bridge",
         ),
         Some((it, _)) if cx.now < it.loss_shown_until => (
             active,
@@ -191,7 +191,7 @@ fn judge_consumer(
         Some((it, _)) if it.is_inexact => (
             active,
             "cannot count exactly, since it cannot recognise repeated messages on this broker",
-            "use a broker that keeps its packet ids and retained messages, such as Mosquitto, and let the nodes read and write PREFIX/CLUSTER/consumers/+",
+            "the broker has to keep its packet ids and to retain messages, as Mosquitto does with retain_available true, and the nodes have to read and write PREFIX/CLUSTER/consumers/+",
         ),
         Some(_) => return (active, None),
     };

@@ -14,7 +14,7 @@ use super::{IDS, distance};
 const REMEMBERED_GAPS: usize = 256;
 
 /// How long a loss makes the cluster's verdict `degraded`.
-pub const SHOWN_FOR: Duration = Duration::from_secs(600);
+const SHOWN_FOR: Duration = Duration::from_secs(600);
 
 /// A consumer's losses, as its leaders record them in a key.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,6 +28,9 @@ pub struct Losses {
     pub expired: u64,
     /// The time of the latest loss, in seconds since 1970.
     at: Option<u64>,
+    /// The same for the latest message that may have been counted twice.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    doubted_at: Option<u64>,
     /// The ids before and after each recent gap.
     gaps: VecDeque<(u16, u16)>,
     /// Filters that the session had before, and whose messages may still be queued.
@@ -46,11 +49,23 @@ impl Losses {
 
     /// Returns how much longer the latest loss counts as a problem.
     pub fn shown_for(&self, wall_clock: Duration) -> Duration {
-        let age = self
-            .at
-            .map(|at| wall_clock.abs_diff(Duration::from_secs(at)));
-        SHOWN_FOR.saturating_sub(age.unwrap_or(SHOWN_FOR))
+        time_left(self.at, wall_clock)
     }
+
+    /// Records that a message may have been counted twice.
+    pub fn doubt_count(&mut self, wall_clock: Duration) {
+        self.doubted_at = Some(wall_clock.as_secs());
+    }
+
+    /// Returns how much longer that counts as a problem.
+    pub fn doubted_for(&self, wall_clock: Duration) -> Duration {
+        time_left(self.doubted_at, wall_clock)
+    }
+}
+
+fn time_left(since: Option<u64>, wall_clock: Duration) -> Duration {
+    let age = since.map(|at| wall_clock.abs_diff(Duration::from_secs(at)));
+    SHOWN_FOR.saturating_sub(age.unwrap_or(SHOWN_FOR))
 }
 
 /// Follows the packet ids that one leader receives.

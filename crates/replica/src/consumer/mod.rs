@@ -9,7 +9,7 @@ mod receipts;
 
 pub use attempts::{Attempt, Attempts, Plan, pause_after};
 pub use batch_size::BatchSize;
-pub use losses::{LossCounter, Losses, SHOWN_FOR};
+pub use losses::{LossCounter, Losses};
 pub use receipts::{Judgement, Receipt, Receipts};
 
 /// How many packet ids there are. After the last comes 1.

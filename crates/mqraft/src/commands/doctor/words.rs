@@ -93,6 +93,8 @@ impl Words {
             }
             Finding::ReusesPacketIds => said("session", "packet ids are reused, so a consumer cannot recognise repeats or dropped messages")
                 .or("a cluster works with this; for `exactly_once`, use a broker that keeps its packet ids, such as Mosquitto"),
+            Finding::SendsCopies => said("session", "a message comes once for each filter that matches, so a consumer whose filters overlap handles it twice")
+                .or("use MQTT 5, or let the broker send one copy (Mosquitto: allow_duplicate_messages false)"),
             Finding::PacketLimit { max, announced } => packet_limit(*max, *announced),
             Finding::NameTaken => said("name", format!("a process called {id} is already running")).or(
                 format!(

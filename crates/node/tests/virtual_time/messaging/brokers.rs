@@ -104,6 +104,11 @@ async fn a_repeat_without_the_dup_flag_is_marked_and_reported() {
         let is_doubted =
             |it: &raft_over_mqtt::admin::Health| it.verdict.to_string().contains("twice");
         health_when(&node, is_doubted).await;
+        sleep(SOON).await;
+        cluster.kill("a");
+        let successor = cluster.restart("a").await;
+        count(successor.clone(), exactly());
+        health_when(&successor, is_doubted).await;
     }
 }
 
@@ -178,6 +183,18 @@ async fn copies_that_cannot_be_recognised_are_reported() {
         assert_eq!(has_warned(&node, "counted twice"), copies);
         assert_eq!(node.health().await.unwrap().is_ok(), !copies);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_wider_filter_is_no_cause_for_doubt_where_the_broker_sends_no_copies() {
+    let (_cluster, node, client) = start(Version::V311, |_| ()).await;
+    stop(count_on(&node, &["hall/heat"], exactly()).await).await;
+    count_on(&node, &["hall/#"], exactly()).await;
+    for _ in 0..2 {
+        client.publish("hall/heat", "1").await.unwrap();
+    }
+    expect_total(&node, 2).await;
+    assert!(!has_warned(&node, "twice"));
 }
 
 #[tokio::test(start_paused = true)]
