@@ -38,7 +38,7 @@ impl Consumer {
 
     /// Returns the text that is retained on a topic, which is empty if there is none, and retains `new` if it is given.
     ///
-    /// Returns `None` if the broker forbids the topic or does not answer.
+    /// Returns `None` if the broker retains nothing, forbids the topic or does not answer.
     pub(super) async fn swap_retained(&self, topic: String, new: Option<String>) -> Option<String> {
         self.swap_retained_on(None, topic, new).await
     }
@@ -50,6 +50,9 @@ impl Consumer {
         topic: String,
         new: Option<String>,
     ) -> Option<String> {
+        if self.broker_retains_nothing() {
+            return None;
+        }
         let (publisher, mut events) = self.side_connection(side).await?;
         publisher
             .subscribe([(topic.clone(), Qos::AtLeastOnce)])
