@@ -72,10 +72,16 @@ fn keep_alive(plan: &Plan) -> u64 {
 ///
 /// Returns `None` for failures of the handler, whose pauses serve other ends than safety.
 pub(crate) fn floor(plan: &Plan, event: Event, lease: u64) -> Option<u64> {
-    let hits_leader = event.target() == Some(Target::Leader);
-    let hands_back = plan.options.metrics && plan.round_trips.len() > 1 && hits_leader;
+    let wait = wait_for_safety(plan, event, lease)?;
+    // A leader that outwaits its lease for silent standbys steps down, and any node may win the next election.
+    let is_silence = matches!(event, Event::Silence { .. } | Event::Stall { .. });
+    let loses_lead = match event.target() {
+        Some(Target::Standbys) => is_silence && wait > 0,
+        target => target == Some(Target::Leader),
+    };
+    let hands_back = plan.options.metrics && plan.round_trips.len() > 1 && loses_lead;
     let hand_back = u64::from(hands_back) * HAND_OVER_ROUND_TRIPS * plan.longest_round_trip();
-    Some(wait_for_safety(plan, event, lease)? + hand_back + session_time(plan))
+    Some(wait + hand_back + session_time(plan))
 }
 
 /// Returns how long a consumer takes to connect and subscribe. It must not begin before its node leads, because the broker

@@ -507,6 +507,14 @@ fn is_consumer_late(plan: &Plan, gap: u64) -> bool {
 }
 
 #[test]
+fn a_leader_that_silent_standbys_have_deposed_may_get_its_lead_handed_back() {
+    let mut plan = stored_plan("hand-back-follows-silent-standbys");
+    assert_longest_gap(&plan, 3_987, 5_607);
+    plan.options.metrics = false;
+    assert_longest_gap(&plan, 3_987, 2_607);
+}
+
+#[test]
 fn retained_messages_take_one_round_trip_more() {
     let mut plan = stored_plan("distant-survivor-starts-its-consumer-late");
     let crash = plan.steps[0].event;
