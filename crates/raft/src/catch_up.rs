@@ -106,7 +106,7 @@ impl Raft {
     pub(crate) fn on_reject(&mut self, from: NodeKey, reject: Reject) {
         self.confirm_round(from, reject.round);
         let State::Leader(leadership) = &mut self.state else {
-            return;
+            return self.on_late_answer();
         };
         let open = leadership.streams.open.get(&from).map(|stream| stream.id);
         match (open, reject.stream) {
