@@ -10,42 +10,35 @@
 //! with MQTT 3.1.1 each SUBSCRIBE adds all retained messages to the broker's queue. So a connection that finds a backlog
 //! subscribes only after that, and a handler that keeps failing does not fill the queue.
 
-use std::convert::Infallible;
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use mqtt::{
-    DisconnectReason, Event, Events, Incoming, Persistence, Publisher, Qos, SessionSetup, rt,
-};
+use mqtt::{DisconnectReason, Event, Incoming, Publisher, Qos, SessionSetup, rt};
 use replica::Step;
 use tokio::runtime::Handle;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 use super::consumer::Consumer;
 use super::copies::{Copies, Kind, Packet};
 use super::exact::{Exact, STAMP, round_trip, settled};
 use super::idle_check::{IdleAction, IdleCheck};
+use super::inbox_connection::{
+    Connection, availability, report_unreachable, session_options, until_connected,
+};
 use super::loss_watch::LossWatch;
-use super::message::{PROPERTIES_DROPPED, call_error};
+use super::message::PROPERTIES_DROPPED;
 use super::prepared::Prepared;
 use super::recorded_filters::RecordedFilters;
 use super::time_slice::TimeSlice;
 use super::traits::BrokerTraits;
 use super::window::Window;
-use super::{
-    BUFFER_BYTES, ConsumeOptions, LastWill, MAX_INCOMING, MessagingError, Output, PublishOptions,
-};
+use super::{MAX_INCOMING, MessagingError, Output};
 use crate::boxed::{Boxed, boxed};
 use crate::clock;
 use crate::error::{Error, Result};
-use crate::handle::leadership::{FINISH_TIMEOUT, Leadership};
-
-const PERSISTENCE: Persistence = Persistence::new(Duration::from_secs(7 * 24 * 3600), MAX_INCOMING);
-
-/// How many publishes a handler may be ahead of the connection.
-const MAX_QUEUED: usize = 64;
+use crate::handle::leadership::Leadership;
 
 /// Some brokers hang up instead of refusing a filter or a publish. This many hang-ups in a row count as a refusal.
 const MAX_HANG_UPS: u32 = 5;
@@ -53,19 +46,8 @@ const MAX_HANG_UPS: u32 = 5;
 /// The first pause between connections that make no progress. It doubles each time.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
-/// A time without messages that counts as a pause, and the same in commit times.
-const PAUSE: Duration = Duration::from_millis(500);
-const PAUSE_COMMITS: u32 = 2;
-
-/// How long connecting may take before another node gets a chance, and the same in commit times.
-const CONNECT_LIMIT: Duration = Duration::from_secs(8);
-const CONNECT_COMMITS: u32 = 10;
-
 /// How long a backlog may put off the SUBSCRIBE of MQTT 3.1.1.
 const SUBSCRIBE_DELAY: Duration = Duration::from_secs(60);
-
-/// How many messages may wait. It is well below the number of packet ids, so that no two of them share one.
-const MAX_WAITING: usize = 1 << 14;
 
 pub(super) struct Inbox<'a> {
     consumer: &'a Consumer,
@@ -81,23 +63,6 @@ pub(super) struct Inbox<'a> {
     has_begun: bool,
     hang_ups: u32,
     slice: TimeSlice,
-}
-
-struct Connection {
-    events: Events,
-    window: Window,
-    leadership: Arc<Leadership>,
-    /// How many filters the broker has yet to grant.
-    pending: usize,
-    /// All filters are granted, and differ from the recorded ones.
-    is_record_due: bool,
-    /// Set while the SUBSCRIBE is put off. The filters count as granted meanwhile.
-    subscribe_by: Option<Instant>,
-    /// Whether any message has come that needs an acknowledgement.
-    awaits_ack: bool,
-    /// No further message follows on this connection.
-    has_overflowed: bool,
-    idle: IdleCheck,
 }
 
 impl<'a> Inbox<'a> {
@@ -652,119 +617,4 @@ impl Drop for Inbox<'_> {
             rt::spawn_on(&runtime, boxed(connection.close()));
         }
     }
-}
-
-async fn until_connected(consumer: &Consumer, events: &mut Events) -> Result<()> {
-    loop {
-        match events.next().await.ok_or(Error::Closed)? {
-            Event::Connected { .. } => return Ok(()),
-            Event::Disconnected { reason, .. } if reason.is_permanent() => {
-                return Err(reason.into());
-            }
-            Event::Disconnected { reason, .. } => {
-                consumer.warn_rarely("connect", || format!("{reason}; retrying"))
-            }
-            _ => {}
-        }
-    }
-}
-
-/// Reports and backs off if connecting takes long, although the node itself reaches the broker.
-async fn report_unreachable(consumer: &Consumer) -> Infallible {
-    let node = &consumer.node;
-    loop {
-        let limit = CONNECT_LIMIT.max(CONNECT_COMMITS * node.kv().commit_time());
-        let mut status = node.watch_status();
-        if timeout(
-            limit,
-            status.wait_for(|it| !it.brokers.iter().any(|it| it.connected)),
-        )
-        .await
-        .is_ok()
-        {
-            sleep(PAUSE).await;
-        } else {
-            consumer.set_step(Step::Unreachable);
-            consumer.back_off();
-        }
-    }
-}
-
-impl Connection {
-    fn subscribe(&mut self, packets: Vec<Packet>, plain: Vec<String>) -> Result<()> {
-        (self.pending, self.subscribe_by) = (plain.len(), None);
-        let publisher = self.window.out.publisher();
-        for (filters, id) in packets {
-            self.pending += filters.len();
-            publisher.subscribe_identified(filters, id);
-        }
-        let subscribed = publisher.subscribe(plain.into_iter().map(|it| (it, Qos::AtLeastOnce)));
-        subscribed.map_err(|error| call_error(error.into(), ""))
-    }
-
-    /// Returns the next event, or `None` if the handler is to be called with the messages so far.
-    async fn next_for_batch(&mut self, consumer: &Consumer) -> Option<Event> {
-        if self.window.is_full(consumer) {
-            return None;
-        }
-        if let Some(event) = self.events.try_next() {
-            return Some(event);
-        }
-        let patience = self.window.patience(consumer.options.batch_wait);
-        if patience.is_zero() || self.has_overflowed {
-            return None;
-        }
-        timeout(patience, self.events.next()).await.ok()?
-    }
-
-    /// Returns the next event, or `None` after a pause.
-    async fn next_event(&mut self, consumer: &Consumer) -> Result<Option<Event>> {
-        if let Some(event) = self.events.try_next() {
-            return Ok(Some(event));
-        }
-        let pause = PAUSE.max(PAUSE_COMMITS * consumer.node.shared().commit_time.get());
-        if let Ok(event) = timeout(pause, self.events.next()).await {
-            return event.map(Some).ok_or(Error::Closed);
-        }
-        if self.window.out.publisher().is_broker_silent() {
-            consumer.set_step(Step::Unreachable);
-        } else if self.pending == 0 {
-            consumer.set_step(Step::Waiting);
-            // The messages that the handler was waiting with have expired.
-            consumer.end_wait();
-        }
-        Ok(None)
-    }
-
-    /// Completes the pending publishes and acknowledgements while the lease lasts. A hand-over waits for that.
-    async fn close(self) {
-        tokio::select! {
-            biased;
-            () = self.leadership.lost() => {}
-            () = self.window.out.publisher().disconnect_within(FINISH_TIMEOUT) => {}
-        }
-    }
-}
-
-fn availability(options: &ConsumeOptions) -> Option<LastWill> {
-    let retain = PublishOptions::default().retain(true);
-    Some(LastWill::new(options.availability.as_ref()?, "offline", retain).birth("online"))
-}
-
-fn session_options(
-    mut options: mqtt::Options,
-    consumer: &ConsumeOptions,
-    doubts_dup_flags: bool,
-) -> mqtt::Options {
-    options.persistence = Some(Persistence {
-        // The next batch arrives while the handler works on this one.
-        window: PERSISTENCE.window.max(2 * consumer.limit() as u16),
-        retain_as_published: consumer.retain_as_published,
-        doubts_dup_flags,
-        ..PERSISTENCE
-    });
-    options.max_packet = mqtt::MQTT_MAX_PACKET;
-    (options.inbound_queue, options.inbound_bytes) = (MAX_WAITING, BUFFER_BYTES);
-    options.outbound_queue = MAX_QUEUED;
-    options
 }

@@ -87,6 +87,7 @@ mod filter;
 mod handling;
 mod idle_check;
 mod inbox;
+mod inbox_connection;
 mod loss_watch;
 mod message;
 mod only_worker;
