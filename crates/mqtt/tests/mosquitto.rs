@@ -62,6 +62,9 @@ async fn a_request_carries_where_its_answer_goes() {
             ..Properties::default()
         };
         assert_matches!(publish(no_topic), Err(PublishError::InvalidTopic { .. }));
+        if version == Version::V311 {
+            assert_matches!(client.event().await, Event::PropertiesDropped);
+        }
         assert_eq!(client.message().await.properties, expected, "{version:?}");
     }
 }

@@ -82,7 +82,10 @@ impl SessionTrial {
     async fn follow_ids(&self) -> Option<bool> {
         // The node's probes get ids too if the broker upgrades their QoS.
         let is_counted = |it: &Incoming| it.packet_id.is_some() || it.payload == self.payload;
-        let mut first = Client::connect(self.persistent(), &self.client_ids[1]).await?;
+        let mut options = self.persistent();
+        // A test of dots in topics would connect to the session first, and take its messages.
+        options.test_topic = None;
+        let mut first = Client::connect(options.clone(), &self.client_ids[1]).await?;
         first.subscribe(&self.topic).await?;
         let (one, two) = tokio::join!(self.publish(&first), self.publish(&first));
         one.and(two)?;
@@ -95,7 +98,7 @@ impl SessionTrial {
         first.publisher.settled().await.then_some(())?;
         first.publisher.disconnect_within(ANSWER_TIMEOUT).await;
 
-        let mut second = Client::connect(self.persistent(), &self.client_ids[1]).await?;
+        let mut second = Client::connect(options, &self.client_ids[1]).await?;
         let (mut is_in_sequence, mut repeats) = (second.publisher.is_resumed(), 0);
         self.publish(&second).await?;
         while is_in_sequence {

@@ -132,10 +132,14 @@ fn nats_is_fit() {
     assert!(
         matches!(
             noted[..],
-            [Finding::Connected {
-                version: "3.1.1",
-                ..
-            }]
+            [
+                Finding::Connected {
+                    version: "3.1.1",
+                    ..
+                },
+                Finding::ReusesPacketIds,
+                Finding::SendsCopies
+            ]
         ),
         "{report:?}"
     );
