@@ -1,5 +1,7 @@
 //! Three processes of `examples/counter.rs` count identical pulses exactly, while their leader suffers seeded faults.
 
+use std::cell::Cell;
+use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
@@ -65,16 +67,17 @@ async fn final_total(client: &Client) -> u64 {
 
 #[test]
 fn the_total_is_exact() {
-    count_in_lanes(Version::V5);
+    count_in_lanes(Version::V5, None);
 }
 
 #[test]
 #[ignore = "part of the campaign"]
 fn the_total_is_exact_with_mqtt_311() {
-    count_in_lanes(Version::V311);
+    count_in_lanes(Version::V311, None);
 }
 
-fn count_in_lanes(version: Version) {
+/// With an `older` counter, all nodes begin as that program, and two are upgraded after the second round.
+pub(crate) fn count_in_lanes(version: Version, older: Option<&Path>) {
     require_mosquitto!();
     let budget = Budget::start(sized(2, 4));
     let (lanes, seed) = (testkit::lanes(1), testkit::seed());
@@ -83,6 +86,7 @@ fn count_in_lanes(version: Version) {
             scope.spawn(move || {
                 tokio::runtime::Runtime::new().unwrap().block_on(count(
                     version,
+                    older,
                     seed + lane,
                     budget.share(lane, lanes),
                 ))
@@ -91,7 +95,7 @@ fn count_in_lanes(version: Version) {
     });
 }
 
-async fn count(version: Version, seed: u64, budget: Budget) {
+async fn count(version: Version, older: Option<&Path>, seed: u64, budget: Budget) {
     let mut broker = anonymous_mosquitto();
     // The example has no setting for the version, so a relay refuses MQTT 5.
     let is_v5_connect =
@@ -107,8 +111,10 @@ async fn count(version: Version, seed: u64, budget: Budget) {
         Cable::to(port).await,
         Cable::to(port).await,
     ];
+    let (current, upgraded) = (crate::examples::built().join("counter"), Cell::new(0));
     let start = |machine: usize| {
-        let mut command = Command::new(crate::examples::built().join("counter"));
+        let older = older.filter(|_| machine >= upgraded.get());
+        let mut command = Command::new(older.unwrap_or(&current));
         command
             .args([cables[machine].url(), format!("gw-{machine}")])
             .env("XDG_STATE_HOME", home.path());
@@ -119,11 +125,17 @@ async fn count(version: Version, seed: u64, budget: Budget) {
         .await
         .unwrap();
     let sensor = mqtt(&broker.url()).keep_alive(DEADLINE).messaging();
-    let (mut faults, mut expected) = (0, 0);
+    let (mut faults, mut expected, mut led) = (0, 0, [0; 3]);
     for (done, fault) in budget.rounds().zip(FAULTS.into_iter().cycle()) {
         let round = done + 1;
         faults = round;
+        while older.is_some() && round > 2 && upgraded.get() < 2 {
+            let machine = upgraded.replace(upgraded.get() + 1);
+            processes[machine].kill();
+            processes[machine] = start(machine);
+        }
         let (victim, moment) = (leader(&client, &processes).await, rng.u64(1..ROUND));
+        led[victim] += u64::from(round > 2);
         let warnings = |processes: &[Process]| {
             let each = processes
                 .iter()
@@ -171,7 +183,7 @@ async fn count(version: Version, seed: u64, budget: Budget) {
     leader(&client, &processes).await;
     assert_eq!(total(&client).await, expected);
     println!(
-        "seed {seed}: {} pulses were counted as {expected} through {faults} faults",
+        "seed {seed}: {} pulses were counted as {expected} through {faults} faults; the nodes led {led:?} times",
         faults * ROUND
     );
 }

@@ -3,7 +3,7 @@
 mod client;
 mod consumer;
 #[cfg(unix)]
-mod counter;
+pub(crate) mod counter;
 #[cfg(unix)]
 mod faults;
 #[cfg(unix)]
