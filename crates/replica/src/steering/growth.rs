@@ -162,9 +162,10 @@ impl Steering {
         let is_lost = |key: &NodeKey| is_overdue(key) || early.contains(key);
         let voters = configuration.voters.keys().copied();
         let (leave, mut stay): (Vec<NodeKey>, Vec<NodeKey>) = voters.partition(is_lost);
+        let is_silent =
+            |key: &NodeKey| *key != cx.endpoint.key && !follower(*key).is_some_and(|f| f.is_heard);
         stay.sort_by_cached_key(|key| {
-            let is_other = *key != cx.endpoint.key;
-            let is_silent = is_other && !follower(*key).is_some_and(|f| f.is_heard);
+            let (is_other, is_silent) = (*key != cx.endpoint.key, is_silent(key));
             let is_witness = configuration.is_witness(*key);
             (is_other, is_silent, is_witness, self.vote_order(cx, *key))
         });
@@ -176,7 +177,8 @@ impl Steering {
         };
         let here: Vec<NodeKey> = votes.stay.iter().chain(&votes.spares).copied().collect();
         // A newcomer may be the replacement of a voter that has only just gone, and then the cluster has not grown.
-        let is_offline = |(key, name): (&NodeKey, &String)| !cx.reaches(*key, name);
+        let is_offline =
+            |(key, name): (&NodeKey, &String)| !cx.reaches(*key, name) || is_silent(key);
         let target = match cx.mode.is_elect() && configuration.voters.iter().any(is_offline) {
             true => target.min(configuration.voters.len().max(3)),
             false => target,
