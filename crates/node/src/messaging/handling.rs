@@ -31,11 +31,9 @@ pub(super) async fn run<T, E: From<Error> + Display>(
     let worker = Worker::consuming(node, &consumer.name, &consumer.filters).await;
     let worker = worker.ok_or_else(|| consumer.already_running())?;
     let may_block = !consumer.options.never_blocks && only_worker::is_on_only_worker().await;
-    if consumer.options.is_exact {
-        // On a standby too, or it would delay a failover.
-        let (endpoint, topic) = (Arc::clone(&consumer.endpoint), consumer.own_topic.clone());
-        rt::spawn(boxed(BrokerTraits::test_ids_ahead(endpoint, topic)));
-    }
+    // On a standby too. The test would delay an exact count's failover, and the report of what any failover has lost.
+    let (endpoint, topic) = (Arc::clone(&consumer.endpoint), consumer.own_topic.clone());
+    rt::spawn(boxed(BrokerTraits::test_ids_ahead(endpoint, topic)));
     let mut inbox = Box::new(Inbox::new(&consumer));
     while let Some(leadership) = unless_closed(node.leadership().await)?.map(Arc::new) {
         let handling = Box::pin(handle(

@@ -46,7 +46,7 @@ impl BrokerTraits {
         Some(*self.keeps_ids.get_or_init(|| keeps_ids))
     }
 
-    /// Runs the tests that an exact count needs.
+    /// Runs the tests whose results a leader needs from its first message on.
     pub(super) async fn test_ids_ahead(endpoint: Arc<Endpoint>, topic: String) -> Option<()> {
         let trial = trial(&endpoint, topic).await?;
         endpoint.traits.test_ids(&trial).await;
