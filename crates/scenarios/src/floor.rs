@@ -18,7 +18,7 @@
 //! A process also has to connect, and to find its name free, before it can do anything. And if the leader has the best
 //! metric, its successor hands the lead back, which can follow the failover without any work in between.
 
-use crate::plan::{Event, Plan, Target};
+use crate::plan::{Consumer, Event, Filters, Plan, Target};
 use crate::run::RESTART_DELAY;
 
 /// The longest lease of nodes with default settings.
@@ -87,7 +87,12 @@ pub(crate) fn floor(plan: &Plan, event: Event, lease: u64) -> Option<u64> {
 /// Returns how long a consumer takes to connect and subscribe. It must not begin before its node leads, because the broker
 /// would close its predecessor's connection. It reads retained messages only after it has subscribed, or it could miss one.
 pub(crate) fn session_time(plan: &Plan) -> u64 {
-    let round_trips = plan.consumer().map_or(0, |it| 3 + u64::from(it.retained));
+    // New filters are read and committed before they are subscribed, and replace the old ones in a further packet.
+    let change =
+        |it: Consumer| 4 * u64::from(it.filters == Filters::Widening && plan.has_rollout());
+    let round_trips = plan
+        .consumer()
+        .map_or(0, |it| 3 + u64::from(it.retained) + change(it));
     round_trips * plan.longest_round_trip()
 }
 

@@ -272,6 +272,10 @@ impl Plan {
         self.steps.iter().any(|it| it.after.is_some())
     }
 
+    pub(crate) fn has_rollout(&self) -> bool {
+        self.events().any(|it| matches!(it, Event::Rollout { .. }))
+    }
+
     pub(crate) fn has_poison(&self) -> bool {
         self.events().any(|it| matches!(it, Event::Poison { .. }))
     }

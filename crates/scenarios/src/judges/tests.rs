@@ -515,6 +515,14 @@ fn a_leader_that_silent_standbys_have_deposed_may_get_its_lead_handed_back() {
 }
 
 #[test]
+fn only_a_change_of_filters_takes_four_round_trips_more() {
+    let mut plan = stored_plan("wider-filter-is-recorded-first");
+    assert!(!is_consumer_late(&plan, 6_100) && is_consumer_late(&plan, 6_101));
+    plan.work = Work::Consume(Consumer::default());
+    assert!(is_consumer_late(&plan, 4_901));
+}
+
+#[test]
 fn retained_messages_take_one_round_trip_more() {
     let mut plan = stored_plan("distant-survivor-starts-its-consumer-late");
     let crash = plan.steps[0].event;
