@@ -257,7 +257,8 @@ impl Plan {
         let mut plan = self.clone();
         plan.steps = vec![self.steps[index]];
         for mut step in self.steps[..index].iter().copied() {
-            let leaves_nodes = step.event.changes_names();
+            // A new process with an empty directory is another member, whatever its name.
+            let leaves_nodes = step.event.changes_names() || self.options.ephemeral;
             if let Event::Rollout { failover, .. } = &mut step.event {
                 std::mem::swap(failover, &mut plan.options.failover);
                 if leaves_nodes || *failover > plan.options.failover {

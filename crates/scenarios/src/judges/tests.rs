@@ -523,6 +523,15 @@ fn only_a_change_of_filters_takes_four_round_trips_more() {
 }
 
 #[test]
+fn an_ephemeral_rollout_leaves_members_with_their_shorter_failover_time() {
+    let mut plan = stored_plan("ephemeral-rollout-leaves-members-behind");
+    let outage = plan.steps[2].event;
+    assert_eq!(floor(&plan.at_step(2), outage, 5_120), Some(20_928));
+    plan.options.ephemeral = false;
+    assert_eq!(floor(&plan.at_step(2), outage, 5_120), Some(2_928));
+}
+
+#[test]
 fn retained_messages_take_one_round_trip_more() {
     let mut plan = stored_plan("distant-survivor-starts-its-consumer-late");
     let crash = plan.steps[0].event;
