@@ -4,11 +4,11 @@
 //! though the language that does the work never holds the claim itself.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
+use raft_over_mqtt::__private::Running;
 use raft_over_mqtt::coordination::Held;
-use raft_over_mqtt::kv::Kv;
 use raft_over_mqtt::service::Candidate;
 use raft_over_mqtt::{Error, Leadership};
 use tokio::sync::{oneshot, watch};
@@ -31,13 +31,15 @@ pub(crate) struct Claim {
     holding: Weak<dyn Holding>,
     will_release: Arc<AtomicBool>,
     candidate: Option<Candidate>,
+    /// Lets the node report work that has not released its leadership in time.
+    running: OnceLock<Option<Running>>,
 }
 
 /// The leadership or place that the task holds. It knows by the clock whether it is lost, also before a timer of the task runs.
 trait Holding: Send + Sync {
     fn is_held(&self) -> bool;
 
-    fn kv(&self) -> Option<Kv> {
+    fn leadership(&self) -> Option<&Leadership> {
         None
     }
 }
@@ -47,8 +49,8 @@ impl Holding for Leadership {
         Leadership::is_held(self)
     }
 
-    fn kv(&self) -> Option<Kv> {
-        Some(Leadership::kv(self))
+    fn leadership(&self) -> Option<&Leadership> {
+        Some(self)
     }
 }
 
@@ -146,6 +148,7 @@ impl Claim {
             holding,
             will_release: Arc::default(),
             candidate: None,
+            running: OnceLock::new(),
         };
         (claim, is_lost, released)
     }
@@ -154,9 +157,9 @@ impl Claim {
         self.token
     }
 
-    /// The keys of a leadership that has not been released.
-    pub(crate) fn kv(&self) -> Option<Kv> {
-        self.holding.upgrade()?.kv()
+    /// Calls `get` if this is a leadership that has not been released.
+    pub(crate) fn of_leadership<T>(&self, get: impl FnOnce(&Leadership) -> T) -> Option<T> {
+        self.holding.upgrade()?.leadership().map(get)
     }
 
     /// Whether it is certainly held at this moment.
@@ -168,6 +171,8 @@ impl Claim {
     /// The program releases it after its work, so a candidate that has to give way waits for that, however long.
     pub(crate) fn will_release(&self) {
         self.will_release.store(true, Ordering::Relaxed);
+        self.running
+            .get_or_init(|| self.of_leadership(Leadership::running));
     }
 
     /// Counts against a candidate, unless the loss of the claim may be the cause. The error's text may hold a secret, and

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use raft_over_mqtt::__private::JsonApi;
 use raft_over_mqtt::kv::{Kv, Watch};
 use raft_over_mqtt::messaging::Subscription;
-use raft_over_mqtt::{Cluster, Error};
+use raft_over_mqtt::{Cluster, Error, Leadership};
 
 use crate::candidate::Entrant;
 use crate::claim::Claim;
@@ -140,7 +140,9 @@ impl Handles {
     /// The keys of a leadership or of a running handler.
     pub(crate) fn fenced(&self, fence: Fence) -> Result<Kv, Failure> {
         let kv = match (self.get(fence.on), fence.delivery) {
-            (Some(Handle::Claim(claim)), _) => lock(&claim).as_ref().and_then(Claim::kv),
+            (Some(Handle::Claim(claim)), _) => {
+                (lock(&claim).as_ref()).and_then(|it| it.of_leadership(Leadership::kv))
+            }
             (Some(Handle::Consumer(it)), Some(delivery)) => {
                 it.output(delivery).ok().map(|out| out.kv())
             }

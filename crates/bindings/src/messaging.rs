@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use raft_over_mqtt::__private::{FINISH_TIMEOUT, fail_consumer, never_blocks, pause_timeout, warn};
+use raft_over_mqtt::__private::{FINISH_TIMEOUT, Running, fail_consumer, handler_runs, never_blocks, pause_timeout, warn};
 use raft_over_mqtt::messaging::{Message, MessagingError, Output, Subscription};
 use raft_over_mqtt::{Error, RaftNode};
 use tokio::sync::{Mutex as AsyncMutex, Notify, mpsc, oneshot, watch};
@@ -62,6 +62,8 @@ pub(crate) struct Consumer {
     stop: watch::Sender<()>,
     /// Whether the program has taken a delivery, and has not reported on it.
     is_busy: watch::Sender<bool>,
+    /// Lets the node report a handler that outlasts its lease.
+    running: Mutex<Option<Running>>,
 }
 
 /// The message that the program is handling.
@@ -118,6 +120,7 @@ impl Consumer {
             current,
             stop,
             is_busy,
+            running: Mutex::default(),
         };
         tokio::spawn(async move {
             tokio::select! {
@@ -151,7 +154,12 @@ impl Consumer {
     fn begin(&self, delivery: u64) -> bool {
         let mut current = lock(&self.current);
         let current = current.as_mut().filter(|it| it.number == delivery);
-        current.map(|it| it.pause = None).is_some()
+        let Some(current) = current else {
+            return false;
+        };
+        current.pause = None;
+        *lock(&self.running) = handler_runs(&current.out);
+        true
     }
 
     pub(crate) fn output(&self, delivery: u64) -> Result<Output, Error> {
@@ -174,6 +182,7 @@ impl Consumer {
         not_now: bool,
     ) {
         self.is_busy.send_replace(false);
+        *lock(&self.running) = None;
         if let Some(current) = lock(&self.current).take_if(|it| it.number == delivery) {
             let _ = current.verdict.send(match error {
                 Some(cause) if not_now => Err(current.out.not_now(cause).into()),

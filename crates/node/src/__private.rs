@@ -6,7 +6,7 @@ pub use crate::doctor::probe::{Probe, Probed};
 pub use crate::files::archive::{check_snapshot_path, is_unused_data_dir, replace_file};
 pub use crate::handle::builder::STALL_TIMEOUT;
 pub use crate::handle::ending::Ending;
-pub use crate::handle::leadership::FINISH_TIMEOUT;
+pub use crate::handle::leadership::{FINISH_TIMEOUT, Running};
 pub use crate::handle::worker::Worker;
 pub use crate::json_api::{JsonApi, JsonChanges, JsonReply};
 pub use crate::log::outage::Outage;
@@ -54,6 +54,11 @@ pub fn never_blocks(
 /// Stops the clock of a handler's timeout until the result is dropped, for a package whose program is not ready yet.
 pub fn pause_timeout(out: &crate::messaging::Output) -> impl Send + use<> {
     out.pause_timeout()
+}
+
+/// Declares that a package's handler is running, until the result is dropped.
+pub fn handler_runs(out: &crate::messaging::Output) -> Option<Running> {
+    Some(out.leadership()?.running())
 }
 
 /// Returns whether a data directory holds a formed cluster. This blocks.

@@ -321,6 +321,8 @@ pub enum Trouble {
     WorkFailedLately,
     /// A part of the work has failed, and the program has not started it again.
     WorkPartlyFailed,
+    /// The program's work has outlived its lease.
+    WorkOverdue,
     /// A consumer is missing or stuck.
     Consumer(Problem),
     /// The disk finishes no write.
@@ -730,6 +732,10 @@ impl Trouble {
             Trouble::WorkPartlyFailed => Problem::new(
                 "a part of its work has failed, so it leads only if no other node can do more",
                 "Look for the cause in the program's log, and start that work again",
+            ),
+            Trouble::WorkOverdue => Problem::new(
+                "its work still runs although it has lost the lead, so two nodes may be working",
+                "Restart the program, and make its work return when it is told to stop: docs/porting.md",
             ),
             Trouble::HungDisk => Problem::new(
                 "the disk with the data directory has not finished a write for 10 s: this node confirms nothing meanwhile, so its vote is missing",

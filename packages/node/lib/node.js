@@ -282,6 +282,7 @@ class RaftNode extends State {
         isStopped = error?.code === 'CLOSED' && !this.#failure;
         throw error;
       });
+      lead._willRelease();
       await declare();
       return lead;
     };

@@ -3,14 +3,16 @@
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
+use std::thread::JoinHandle;
 use std::time::Duration;
 
 use raft::LeadershipToken;
+use tokio::sync::oneshot;
 
 use crate::blocking::driver::Driver;
 use crate::blocking::kv::Kv;
-use crate::error::Result;
-use crate::handle::leadership;
+use crate::error::{Error, Result};
+use crate::handle::leadership::{self, Running};
 use crate::handle::shared::lock;
 use crate::handle::worker::{Polling, Worker};
 
@@ -19,9 +21,12 @@ pub struct Leadership<'a> {
     /// Times the work since its last check, and notices a panic. Dropped first, so that a failure is known before the
     /// leadership is released.
     busy: Mutex<Option<Polling<'a>>>,
-    leadership: leadership::Leadership,
+    /// Dropped before the leadership, so that a hand-over waits for the callbacks.
+    stoppers: Mutex<Vec<Stopper>>,
+    _running: Running,
+    leadership: Arc<leadership::Leadership>,
     /// Once the work has been told of a loss, its return must not count as finishing, even if the lease is renewed.
-    is_lost: AtomicBool,
+    is_lost: Arc<AtomicBool>,
     driver: &'a Driver,
 }
 
@@ -45,7 +50,8 @@ impl Leadership<'_> {
     ///
     /// A step that takes less time finishes before another leader starts.
     pub fn remaining(&self) -> Duration {
-        *lock(&self.busy) = Some(Polling::begin(&self.driver.node));
+        let is_timed = lock(&self.stoppers).is_empty();
+        *lock(&self.busy) = Some(Polling::begin(&self.driver.node).timed(is_timed));
         let remaining = self.leadership.remaining();
         let was_lost = self
             .is_lost
@@ -63,6 +69,56 @@ impl Leadership<'_> {
             self.is_lost.fetch_or(lost.is_some(), Ordering::Relaxed);
         }
         self.is_held()
+    }
+
+    /// Calls `stop` on another thread when the work must stop, or at the latest when it has returned.
+    ///
+    /// Use this to end a call that blocks, such as the loop of another MQTT client. The work then need not check
+    /// [`is_held`](Self::is_held), and the stall timeout no longer applies to it.
+    ///
+    /// ```no_run
+    /// # fn example(node: raft_over_mqtt::blocking::RaftNode) -> std::io::Result<()> {
+    /// node.try_lead(|leadership| {
+    ///     let mut meter = std::net::TcpStream::connect("meter:502")?;
+    ///     let socket = meter.try_clone()?;
+    ///     leadership.on_stop(move || drop(socket.shutdown(std::net::Shutdown::Both)))?;
+    ///     std::io::copy(&mut meter, &mut std::io::stdout()).map(drop)
+    /// })
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// Fails if the thread cannot be created.
+    #[inline]
+    pub fn on_stop(&self, stop: impl FnOnce() + Send + 'static) -> Result<()> {
+        let (leadership, is_lost) = (Arc::clone(&self.leadership), Arc::clone(&self.is_lost));
+        let (runtime, (working, returned)) = (Arc::clone(&self.driver.runtime), oneshot::channel());
+        let thread = std::thread::Builder::new().spawn(move || {
+            runtime.block_on(async {
+                tokio::select! {
+                    () = leadership.lost() => is_lost.store(true, Ordering::Relaxed),
+                    _ = returned => {}
+                }
+            });
+            stop();
+        });
+        let thread = thread.map_err(Error::Thread)?;
+        lock(&self.stoppers).push(Stopper(Some((working, thread))));
+        self.remaining();
+        Ok(())
+    }
+}
+
+/// The thread of one callback. Dropping this runs the callback, and waits for it.
+struct Stopper(Option<(oneshot::Sender<()>, JoinHandle<()>)>);
+
+impl Drop for Stopper {
+    fn drop(&mut self) {
+        if let Some((working, thread)) = self.0.take() {
+            drop(working);
+            // The panic hook has reported a panic of the callback.
+            let _ = thread.join();
+        }
     }
 }
 
@@ -82,10 +138,13 @@ pub(super) fn lead<T>(
 ) -> Result<T> {
     let node = &driver.node;
     loop {
+        let leadership = Arc::new(driver.runtime.block_on(node.leadership())?);
         let leadership = Leadership {
-            leadership: driver.runtime.block_on(node.leadership())?,
             busy: Mutex::new(Some(Polling::begin(node))),
-            is_lost: AtomicBool::new(false),
+            stoppers: Mutex::default(),
+            _running: leadership.running(),
+            leadership,
+            is_lost: Arc::default(),
             driver,
         };
         let done = work(&leadership);

@@ -47,6 +47,10 @@ impl RaftNode {
     /// **Blocking code cannot be cancelled.** The work must check [`Leadership::is_held`] between its steps, and return
     /// when that is false. An error is then only logged, and it is called again when the node next leads. A step that
     /// outlasts the lease can overlap with the next leader, so protect shared resources with [`Leadership::token`].
+    /// Work that blocks in one long call can register [`Leadership::on_stop`] instead.
+    ///
+    /// If the work still runs 3 s after its lease has ended, the node logs an error, and its
+    /// [`health`](Self::health) is not ok until the work returns.
     ///
     /// Another node takes over if the work panics or returns an `Err`, as with the async
     /// [`try_lead`](crate::RaftNode::try_lead). It also does if the work goes longer than the

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use raft::{LeadershipToken, Lease};
+use raft::{LeadershipToken, Lease, LeaseEpoch};
 use tokio::sync::watch;
 
 use crate::clock;
@@ -58,6 +58,13 @@ impl Leadership {
     /// safe even from a leader that was paused and has not noticed that it was replaced.
     pub fn token(&self) -> LeadershipToken {
         self.fence.epoch.token()
+    }
+
+    /// Declares that work is running which cannot be cancelled. For the packages in other languages.
+    #[doc(hidden)]
+    pub fn running(&self) -> Running {
+        self.shared.work().run_begins(self.fence.epoch);
+        Running(Arc::clone(&self.shared), self.fence.epoch)
     }
 
     /// Returns the cluster's keys, for writes that must never follow those of the next leader.
@@ -155,6 +162,18 @@ impl Leadership {
 impl Drop for Leadership {
     fn drop(&mut self) {
         self.fence.close();
+    }
+}
+
+/// Work that runs until this is dropped. The node reports it if it outlasts its lease.
+#[derive(Debug)]
+pub struct Running(Arc<Shared>, LeaseEpoch);
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        if self.0.work().run_ends(self.1) {
+            self.0.late_work_ended.notify_one();
+        }
     }
 }
 

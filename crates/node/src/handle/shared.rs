@@ -32,6 +32,8 @@ pub(crate) struct Shared {
     /// How many act on the lease.
     holders: Mutex<usize>,
     let_go: Notify,
+    /// Wakes the driver when work that had outlasted its lease returns.
+    pub(crate) late_work_ended: Notify,
     work: Mutex<WorkMonitor>,
     pub(crate) online: Arc<OnlineNodes>,
     agreed: Mutex<Arc<AgreedMembers>>,
@@ -61,6 +63,13 @@ pub(crate) struct Leases {
     pub(crate) leading: Option<Lease>,
     /// During a hand-over or shutdown: running work may finish, but none may begin.
     pub(crate) finishing: Option<Lease>,
+}
+
+impl Leases {
+    /// The lease under which running work may continue.
+    pub(crate) fn any(self) -> Option<Lease> {
+        self.leading.or(self.finishing)
+    }
 }
 
 /// Whether the brokers allow the node's user more than one session.

@@ -121,6 +121,7 @@ impl Worker {
         // The closure is supervised too, since it may block or panic.
         let mut work = pin!(async { start().await });
         let watched = poll_fn(|context| {
+            let _running = leadership.running();
             let mut polling = Polling::begin(&self.node);
             polling.consumer = self.consumer.as_deref();
             work.as_mut().poll(context)
@@ -155,7 +156,8 @@ impl Drop for Worker {
 pub(crate) struct Polling<'a> {
     node: &'a RaftNode,
     consumer: Option<&'a str>,
-    begun: Time,
+    /// `None` if the stall timeout does not apply.
+    begun: Option<Time>,
 }
 
 impl Polling<'_> {
@@ -165,15 +167,23 @@ impl Polling<'_> {
         Polling {
             node,
             consumer: None,
-            begun,
+            begun: Some(begun),
         }
+    }
+
+    /// Exempts the step from the stall timeout, unless it `is_timed`.
+    pub(crate) fn timed(mut self, is_timed: bool) -> Self {
+        if let Some(begun) = self.begun.take_if(|_| !is_timed) {
+            self.node.shared().work().poll_ends(begun, begun);
+        }
+        self
     }
 }
 
 impl Drop for Polling<'_> {
     fn drop(&mut self) {
         let shared = self.node.shared();
-        let has_stalled = shared.work().poll_ends(self.begun, clock::now());
+        let has_stalled = (self.begun).is_some_and(|it| shared.work().poll_ends(it, clock::now()));
         if std::thread::panicking() {
             self.node.on_work_failed(self.consumer);
         } else if has_stalled {

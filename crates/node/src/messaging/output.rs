@@ -147,6 +147,10 @@ impl Output {
         self.watch.as_ref().map(CallWatch::pause)
     }
 
+    pub(crate) fn leadership(&self) -> Option<Arc<Leadership>> {
+        self.connection.leadership.upgrade()
+    }
+
     /// Returns the handle for one call of the handler.
     pub(super) fn for_call(&self, watch: &Arc<CallWatch>) -> Output {
         Output {
@@ -200,11 +204,7 @@ impl Output {
     pub fn is_active(&self) -> bool {
         // A node that was frozen may take the session back from its successor. But this runs after the CONNACK: if the
         // lease still holds, any successor connects later, and thereby closes this connection.
-        let leads = self
-            .connection
-            .leadership
-            .upgrade()
-            .is_some_and(|it| it.is_held());
+        let leads = self.leadership().is_some_and(|it| it.is_held());
         let is_usable = leads && self.publisher().epoch().is_some();
         !self
             .connection

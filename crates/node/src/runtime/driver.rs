@@ -321,7 +321,8 @@ impl Driver {
 
     /// Passes on a change in the program's fitness to lead.
     fn follow_work(&mut self) {
-        let (work, now) = (self.shared.work(), clock::now());
+        let (mut work, now) = (self.shared.work(), clock::now());
+        work.follow_lease(self.shared.current_leases().any(), now);
         let (availability, interest) = (work.availability(now), work.history.interest(now));
         let summary = work.summary(now);
         drop(work);
@@ -354,6 +355,10 @@ impl Driver {
             }
             Availability::Stalled => log.warn(
                 "the leader's work has blocked its thread for longer than the stall timeout: this node leads only if no other can",
+            ),
+            Availability::Overdue => log.error(
+                "the work still runs although this node has lost the lead, so two nodes may be working. \
+                 Make it return when it is told to stop: docs/porting.md",
             ),
         }
     }
@@ -412,6 +417,7 @@ impl Driver {
                 self.relinquish();
                 Ok(())
             }
+            () = self.shared.late_work_ended.notified() => Ok(()),
             () = timer => {
                 self.state.inputs.push(Input::Tick);
                 Ok(())

@@ -22,6 +22,7 @@ impl Replica {
         troubles.extend(match self.availability() {
             Availability::BackingOff => Some(Trouble::WorkFailedLately),
             Availability::PartlyFailed => Some(Trouble::WorkPartlyFailed),
+            Availability::Overdue => Some(Trouble::WorkOverdue),
             _ => None,
         });
         troubles.extend(wiped(&self.cx));

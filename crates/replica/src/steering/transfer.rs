@@ -121,7 +121,7 @@ impl Steering {
     /// Returns Raft's input for an [`Action::Transfer`].
     pub(crate) fn transfer_input(&mut self, to: NodeKey, awaits_contact: bool) -> raft::Input {
         // A lease that this node could not have used yet is not released, or the successor would skip the same wait.
-        let patience = match !awaits_contact && self.availability() != Availability::Stalled {
+        let patience = match !awaits_contact && self.availability() < Availability::Stalled {
             true => self.transfers.relinquish_timeout,
             false => Duration::ZERO,
         };

@@ -18,4 +18,6 @@ pub enum Availability {
     Failed,
     /// The work hangs, so a transfer does not wait for it to stop.
     Stalled,
+    /// The work still runs although its lease has ended, so it may overlap with the next leader's.
+    Overdue,
 }

@@ -178,6 +178,7 @@ class Claim:
         self._claim = claim
         #: The fencing token: it only ever grows from holder to holder.
         self.token = claim.token
+        self._stoppers: list[tuple[concurrent.futures.Future[None], threading.Thread]] = []
 
     @property
     def is_held(self) -> bool:
@@ -189,8 +190,32 @@ class Claim:
         """The keys, with writes that are refused once this leadership is over. Locks and elections have none."""
         return Kv(self._claim.kv)
 
+    def on_stop(self, stop: Callable[[], object]) -> None:
+        """Call `stop` on another thread when the work must stop, or at the latest before the claim is released.
+
+        Use this to end a call that blocks: `lead.on_stop(client.disconnect)` ends Paho's `loop_forever()`.
+        """
+        check_plain_function(stop, "stop")
+        lost = _begin(self._claim.lost())
+
+        def run() -> None:
+            _until_done(lost)
+            stop()
+
+        thread = threading.Thread(target=run, name="raft-over-mqtt-stop", daemon=True)
+        thread.start()
+        self._stoppers.append((lost, thread))
+
+    def _finish_stopping(self) -> None:
+        """Run the callbacks that have not run yet, and wait for all of them."""
+        for lost, thread in self._stoppers:
+            if thread is not threading.current_thread() and not sys.is_finalizing():
+                lost.cancel()
+                thread.join()
+
     def release(self) -> None:
         """Leave it to the next."""
+        self._finish_stopping()
         _end(self._claim.release())
 
     def __enter__(self) -> Claim:
@@ -205,6 +230,7 @@ class Claim:
         self._claim._ends_with(error)
         with hiding_nothing(kind):
             if self._claim._was_lost():
+                self._finish_stopping()
                 # There is nothing to wait for, and without a broker the answer would take long.
                 _running_loop().call_soon_threadsafe(self._claim._leave)
                 raise LeaseEnded("it was lost before the block had ended")
@@ -594,7 +620,8 @@ class RaftNode(_State[_node.RaftNode]):
     def try_lead(self, work: Callable[[Claim], T]) -> T | None:
         """Run `work` on this thread whenever the node leads, as :meth:`raft_over_mqtt.RaftNode.try_lead`.
 
-        It cannot be interrupted, so it has to check `lead.is_held` before each step.
+        It cannot be interrupted, so it has to check `lead.is_held` before each step, or register `lead.on_stop`. If it
+        still runs 3 s after its lease has ended, the node logs an error, and `health()` is not ok until it returns.
         """
         check_plain_function(work, "work")
         with _wait(self._inner._worker(gives_way=True)):
