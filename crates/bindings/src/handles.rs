@@ -139,18 +139,24 @@ impl Handles {
 
     /// The keys of a leadership or of a running handler.
     pub(crate) fn fenced(&self, fence: Fence) -> Result<Kv, Failure> {
-        let kv = match (self.get(fence.on), fence.delivery) {
-            (Some(Handle::Claim(claim)), _) => {
-                (lock(&claim).as_ref()).and_then(|it| it.of_leadership(Leadership::kv))
-            }
-            (Some(Handle::Consumer(it)), Some(delivery)) => {
-                it.output(delivery).ok().map(|out| out.kv())
-            }
-            _ => None,
+        let Some(delivery) = fence.delivery else {
+            return self.of_leadership(fence.on, Leadership::kv);
         };
-        let why =
-            "the write was refused, because the leadership or handler that it belongs to has ended";
-        kv.ok_or_else(|| Failure::new("LEASE_ENDED", why))
+        let out = self.consumer(fence.on).ok().map(|it| it.output(delivery));
+        Ok(out.and_then(Result::ok).ok_or_else(ended)?.kv())
+    }
+
+    /// Calls `get` with the leadership of this number, unless that has been released.
+    pub(crate) fn of_leadership<T>(
+        &self,
+        number: u64,
+        get: fn(&Leadership) -> T,
+    ) -> Result<T, Failure> {
+        let Some(Handle::Claim(claim)) = self.get(number) else {
+            return Err(ended());
+        };
+        let found = lock(&claim).as_ref().and_then(|it| it.of_leadership(get));
+        found.ok_or_else(ended)
     }
 
     pub(crate) fn entrant(&self, number: u64) -> Result<Entrant, Failure> {
@@ -173,4 +179,9 @@ impl Handles {
             _ => Err(Failure::closed("the session")),
         }
     }
+}
+
+fn ended() -> Failure {
+    let why = "the write or publish was refused, because the leadership or handler that it belongs to has ended";
+    Failure::new("LEASE_ENDED", why)
 }

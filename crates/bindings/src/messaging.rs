@@ -8,7 +8,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use raft_over_mqtt::__private::{FINISH_TIMEOUT, Running, fail_consumer, handler_runs, never_blocks, pause_timeout, warn};
+use raft_over_mqtt::__private::{
+    FINISH_TIMEOUT, Running, fail_consumer, handler_runs, never_blocks, pause_timeout, warn,
+};
 use raft_over_mqtt::messaging::{Message, MessagingError, Output, Subscription};
 use raft_over_mqtt::{Error, RaftNode};
 use tokio::sync::{Mutex as AsyncMutex, Notify, mpsc, oneshot, watch};

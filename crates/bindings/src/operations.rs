@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raft_over_mqtt::__private::{Data, Excess, JsonApi, JsonReply, Worker};
-use raft_over_mqtt::Client;
 use raft_over_mqtt::config::WriteAccess;
 use raft_over_mqtt::coordination::{Contender, Progress};
 use raft_over_mqtt::kv::{KeyRange, Kv, LeaseId, Value, Write, Written};
 use raft_over_mqtt::messaging::LastWill;
+use raft_over_mqtt::{Client, Leadership};
 
 use crate::answer::{Answer, Change, Entry, Event, MemberInfo};
 use crate::candidate::{Entrant, Warn, must_give_way, stand};
@@ -333,7 +333,10 @@ async fn perform(
                 out.publish_with_properties(topic, payload.0, options, properties)
                     .await?;
             } else {
-                let messaging = handles.api(on)?.cluster().messaging();
+                let messaging = match fence {
+                    Some(fence) => handles.of_leadership(fence.on, Leadership::messaging)?,
+                    None => handles.api(on)?.cluster().messaging(),
+                };
                 messaging
                     .publish_with_properties(topic, payload.0, options, properties)
                     .await?;

@@ -120,6 +120,7 @@ fn start(options: Options, setup: Setup) -> Result<(Publisher, Events), OptionsE
         in_background: false,
         after_answers: false,
         repeat: None,
+        condition: None,
     };
     Ok((publisher, Events { link }))
 }
@@ -131,6 +132,7 @@ pub struct Publisher {
     in_background: bool,
     after_answers: bool,
     repeat: Option<IsCurrent>,
+    condition: Option<IsCurrent>,
 }
 
 impl fmt::Debug for Publisher {
@@ -175,6 +177,14 @@ impl Publisher {
     ) -> Publisher {
         Publisher {
             repeat: Some(Arc::new(is_current)),
+            ..self.clone()
+        }
+    }
+
+    /// Returns a handle whose messages are dropped unless `condition` holds just before they are written.
+    pub(crate) fn only_if(&self, condition: Option<IsCurrent>) -> Publisher {
+        Publisher {
+            condition,
             ..self.clone()
         }
     }
@@ -419,6 +429,7 @@ impl Publisher {
             receipt,
             after_answers: self.after_answers,
             repeat: self.repeat.as_ref().filter(|_| retain).cloned(),
+            condition: self.condition.clone(),
         };
         match self.queue().try_push(outgoing) {
             Ok(()) => Ok(()),

@@ -290,6 +290,8 @@ pub(crate) struct Outgoing {
     pub(crate) after_answers: bool,
     /// If it is retained, it is sent again until the broker takes it.
     pub(crate) repeat: Option<IsCurrent>,
+    /// It is dropped unless this is true when its turn comes.
+    pub(crate) condition: Option<IsCurrent>,
 }
 
 /// What the broker answered to a QoS 1 publish: nothing, or why it did not take it.

@@ -259,8 +259,9 @@ pub enum Error {
     /// Publishing, subscribing or consuming failed.
     #[error(transparent)]
     Messaging(#[from] crate::messaging::MessagingError),
-    /// A write through [`Leadership::kv`](crate::Leadership::kv) came after the end of that leadership. Nothing was changed.
-    #[error("the write was refused, because the leadership that it belongs to is over")]
+    /// A write through [`Leadership::kv`](crate::Leadership::kv) came after the end of that leadership, and changed
+    /// nothing. Or a message of [`Leadership::messaging`](crate::Leadership::messaging) was not acknowledged by then.
+    #[error("the write or publish was refused, because the leadership that it belongs to is over")]
     LeadershipLost,
 }
 

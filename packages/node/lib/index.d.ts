@@ -394,8 +394,17 @@ export interface Claim {
   [Symbol.asyncDispose](): Promise<void>;
 }
 
+/** Writes keys and publishes on behalf of one leadership. Once that is over, calls fail with `LEASE_ENDED`. */
+export interface Leader extends Kv {
+  /**
+   * Publishes an MQTT message, which is not sent, or sent again, once the lead is lost. A message that was written to
+   * the socket in time cannot be recalled, so a stalled link can still deliver it late.
+   */
+  publish(topic: string, payload: Data, options?: PublishOptions): Promise<void>;
+}
+
 /** The claim of the only leader. */
-export interface Leadership extends Claim {
+export interface Leadership extends Claim, Pick<Leader, 'publish'> {
   readonly kv: Kv;
 }
 
@@ -633,7 +642,8 @@ export class RaftNode extends State<NodeEvents> {
   /**
    * Runs `work` whenever this node leads, and resolves when the work returns by itself or the node is stopped. Its
    * signal is aborted when the lead is lost, and a planned hand-over then waits up to 10 s for the work to return.
-   * Write through `kv`, since nothing can cancel a promise. During an outage, this call waits.
+   * Write and publish through `leader`, since nothing can cancel a promise. If the work still runs 3 s after its lease
+   * has ended, the node logs an error, and `health()` is not ok until it returns. During an outage, this call waits.
    *
    * Call it once your program is ready. Before this call and after its end, the node leaves the lead to nodes that have
    * work. It competes at once, however, if you call {@link isLeader} or listen for `leader` or `change`.
@@ -643,7 +653,7 @@ export class RaftNode extends State<NodeEvents> {
    * after the signal was aborted is only logged, and the node stands by.
    */
   tryLead<T>(
-    work: (signal: AbortSignal, token: number, kv: Kv) => T | Promise<T>,
+    work: (signal: AbortSignal, token: number, leader: Leader) => T | Promise<T>,
     options?: Cancel,
   ): Promise<T | undefined>;
   /**

@@ -10,7 +10,7 @@ const {
 } = require('./arguments.js');
 const { ask, begin, end, keepAlive, native, tell } = require('./engine.js');
 const { RaftError, wrong } = require('./errors.js');
-const { CONSUME_OPTIONS, consume } = require('./messaging.js');
+const { CONSUME_OPTIONS, PUBLISH_OPTIONS, consume } = require('./messaging.js');
 const { MQTTClient } = require('./mqtt-client.js');
 const { Claim, State, asyncDispose, whileHeld } = require('./state.js');
 
@@ -248,10 +248,14 @@ class RaftNode extends State {
   /** Waits until this node is the only leader. */
   async leadership(options) {
     const lead = await this._ask({ op: 'lead' }, options);
-    return Object.assign(new Claim(lead), { kv: this._fenced({ on: lead.handle }) });
+    const fence = { on: lead.handle };
+    const publish = async (topic, payload, given) => {
+      await this._ask({ op: 'publish', topic, payload, fence }, given, PUBLISH_OPTIONS);
+    };
+    return Object.assign(new Claim(lead), { kv: { ...this._fenced(fence), publish }, publish });
   }
 
-  /** Runs `work(signal, token, kv)` whenever this node leads. Another node takes over however this call ends. */
+  /** Runs `work(signal, token, leader)` whenever this node leads. Another node takes over however this call ends. */
   async tryLead(work, options) {
     return this.#work(work, options, true);
   }

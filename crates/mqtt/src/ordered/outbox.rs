@@ -141,7 +141,7 @@ impl Outbox {
     }
 
     fn publish(&mut self, next: Pending) {
-        let (publisher, call) = (&self.publisher, &next.call);
+        let (publisher, call) = (self.publisher.only_if(next.caller.1.clone()), &next.call);
         let payload = call.payload.clone();
         let (topic, qos, retain) = (call.topic.as_str(), call.qos, call.retain);
         let sent = match qos {

@@ -700,7 +700,7 @@ impl Session {
                 return Ok(false);
             };
             // Meant for a session that has ended: the caller that published it has been told so.
-            if next.epoch != self.epoch {
+            if next.epoch != self.epoch || next.condition.is_some_and(|holds| !holds()) {
                 continue;
             }
             next.publish.qos = next.publish.qos.min(self.max_qos);

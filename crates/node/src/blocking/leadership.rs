@@ -11,6 +11,7 @@ use tokio::sync::oneshot;
 
 use crate::blocking::driver::Driver;
 use crate::blocking::kv::Kv;
+use crate::blocking::messaging::Messaging;
 use crate::error::{Error, Result};
 use crate::handle::leadership::{self, Running};
 use crate::handle::shared::lock;
@@ -39,6 +40,14 @@ impl Leadership<'_> {
     /// Returns the cluster's keys. Writes are [refused once this leadership is over](crate::Leadership::kv).
     pub fn kv(&self) -> Kv {
         Kv(self.leadership.kv(), Arc::clone(&self.driver.runtime))
+    }
+
+    /// Returns an MQTT client that [publishes only during this leadership](crate::Leadership::messaging).
+    pub fn messaging(&self) -> Messaging {
+        Messaging(
+            self.leadership.messaging(),
+            Arc::clone(&self.driver.runtime),
+        )
     }
 
     /// Returns whether this node is still the only leader. Once it is false, the work must return.

@@ -84,7 +84,7 @@ impl RaftNode {
 
 /// An MQTT client whose methods block. It otherwise works and fails like [`messaging::Messaging`].
 #[derive(Clone, Debug)]
-pub struct Messaging(messaging::Messaging, Arc<Runtime>);
+pub struct Messaging(pub(super) messaging::Messaging, pub(super) Arc<Runtime>);
 
 impl Messaging {
     /// Creates a client without a node, on a thread of its own.

@@ -30,7 +30,7 @@ impl RaftNode {
     /// node.try_lead(async |leadership| {
     ///     while !leadership.is_stop_requested() {
     ///         let read = tokio::task::spawn_blocking(|| std::fs::read("/dev/meter"));
-    ///         node.messaging().publish("meter", read.await??).await?;
+    ///         leadership.messaging().publish("meter", read.await??).await?;
     ///     }
     ///     Ok(())
     /// })

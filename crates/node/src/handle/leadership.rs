@@ -17,6 +17,7 @@ use crate::clock;
 use crate::error::{Error, Result};
 use crate::handle::node::RaftNode;
 use crate::handle::shared::{Holder, Leases, Shared};
+use crate::messaging::Messaging;
 use crate::state::fence::WriteFence;
 use crate::state::kv::Kv;
 
@@ -44,6 +45,7 @@ pub struct Leadership {
     shared: Arc<Shared>,
     fence: WriteFence,
     kv: Box<Kv>,
+    messaging: Messaging,
     /// Set once the work looks out for a request to stop. The leadership then lasts through a hand-over.
     finisher: OnceLock<watch::Receiver<()>>,
     was_told_to_stop: AtomicBool,
@@ -84,6 +86,18 @@ impl Leadership {
     /// ```
     pub fn kv(&self) -> Kv {
         Kv::clone(&self.kv)
+    }
+
+    /// Returns the node's MQTT client, for messages that must not be sent once another node may lead.
+    ///
+    /// A publish fails with [`Error::LeadershipLost`] once the lease has ended or this value is dropped. One that is
+    /// waiting for the broker then fails too, and is never sent again, although the broker may already have it.
+    ///
+    /// **A message that was written to the socket in time cannot be recalled,** so a stalled link can still deliver it
+    /// after the successor's. If the receiver must rule that out, send it the [`token`](Self::token).
+    pub fn messaging(&self) -> Messaging {
+        let tenure = Tenure(Arc::clone(&self.shared), self.fence.clone());
+        self.messaging.during(tenure)
     }
 
     /// Returns whether this node is still the only leader.
@@ -165,6 +179,32 @@ impl Drop for Leadership {
     }
 }
 
+/// The time in which a leadership may publish. It includes a hand-over, which waits for the work.
+#[derive(Clone)]
+pub(crate) struct Tenure(Arc<Shared>, WriteFence);
+
+impl Tenure {
+    fn lease(&self) -> Option<Lease> {
+        let lease = self.0.current_leases().any()?;
+        (lease.epoch == self.1.epoch && !self.1.is_closed() && clock::now() < lease.until)
+            .then_some(lease)
+    }
+
+    pub(crate) fn lasts(&self) -> bool {
+        self.lease().is_some()
+    }
+
+    pub(crate) async fn ended(&self) {
+        let mut leases = self.0.leases();
+        while let Some(lease) = self.lease() {
+            tokio::select! {
+                () = clock::sleep_until(lease.until) => {}
+                _ = leases.changed() => {}
+            }
+        }
+    }
+}
+
 /// Work that runs until this is dropped. The node reports it if it outlasts its lease.
 #[derive(Debug)]
 pub struct Running(Arc<Shared>, LeaseEpoch);
@@ -209,6 +249,7 @@ impl RaftNode {
                 return Ok(Leadership {
                     shared: Arc::clone(self.shared()),
                     kv: Box::new(self.kv().fenced_by(fence.clone())),
+                    messaging: self.messaging(),
                     fence,
                     finisher: OnceLock::new(),
                     was_told_to_stop: AtomicBool::new(false),

@@ -35,8 +35,8 @@ use crate::timeout::Timeout;
 ///
 /// # async fn example() -> raft_over_mqtt::Result<()> {
 /// let node = RaftNode::elect("mqtt://127.0.0.1", "gw-1")?.metric(10.0).start().await?;
-/// node.try_lead(async |_| {
-///     node.messaging().publish("news", "one node at a time gets here").await
+/// node.try_lead(async |leadership| {
+///     leadership.messaging().publish("news", "one node at a time gets here").await
 /// })
 /// .await?;
 /// node.shutdown().await

@@ -13,6 +13,7 @@ use super::message::check_characters;
 use super::{Endpoint, LastWill, Message, Properties, PublishOptions, Subscription, filter};
 use crate::brokers::connection::Mqtt;
 use crate::error::{Error, Result};
+use crate::handle::leadership::Tenure;
 use crate::handle::shared::lock;
 use crate::log::Log;
 
@@ -22,7 +23,7 @@ use crate::log::Log;
 /// It connects to the first broker when it is first used, and reconnects and subscribes again by itself. Calls wait
 /// while the broker is away, so use [`tokio::time::timeout`] to limit them. Clones share the connection.
 #[derive(Clone)]
-pub struct Messaging(Arc<Inner>);
+pub struct Messaging(Arc<Inner>, Option<Tenure>);
 
 struct Inner {
     endpoint: Arc<Endpoint>,
@@ -52,11 +53,17 @@ impl Mqtt {
 
 impl Messaging {
     pub(crate) fn new(endpoint: Endpoint) -> Messaging {
-        Messaging(Arc::new(Inner {
+        let inner = Inner {
             endpoint: Arc::new(endpoint),
             pool: Mutex::default(),
             closing: watch::Sender::new(None),
-        }))
+        };
+        Messaging(Arc::new(inner), None)
+    }
+
+    /// Returns a handle that publishes only during `tenure`.
+    pub(crate) fn during(&self, tenure: Tenure) -> Messaging {
+        Messaging(Arc::clone(&self.0), Some(tenure))
     }
 
     /// Publishes a message with QoS 1, and waits until the broker has acknowledged it.
@@ -121,7 +128,16 @@ impl Messaging {
             retain: options.retain,
             properties,
         };
-        self.main().call(call).await
+        let Some(tenure) = &self.1 else {
+            return self.main().call(call, None).await;
+        };
+        tokio::select! {
+            biased;
+            () = tenure.ended() => Err(Error::LeadershipLost),
+            done = async { self.main().call(call, Some(tenure.clone())).await } => {
+                done.map_err(|error| if tenure.lasts() { error } else { Error::LeadershipLost })
+            }
+        }
     }
 
     /// Subscribes to a topic filter with QoS 1, and waits until the broker has confirmed that.

@@ -14,6 +14,7 @@ use super::subscription::Route;
 use super::{Endpoint, Message, filter};
 use crate::boxed::boxed;
 use crate::error::{Error, Result};
+use crate::handle::leadership::Tenure;
 use crate::handle::shared::lock;
 use crate::log::outage::Outage;
 
@@ -73,10 +74,17 @@ impl Connection {
     }
 
     /// Queues a call at once. The future need not be awaited, except for a publish.
-    pub(super) fn call(&self, call: Call) -> impl Future<Output = Result<()>> {
+    pub(super) fn call(
+        &self,
+        call: Call,
+        tenure: Option<Tenure>,
+    ) -> impl Future<Output = Result<()>> {
         let (topic, mut refusals) = (call.topic.clone(), self.refusals.clone());
         refusals.mark_unchanged();
-        let (caller, done) = Caller::with_future();
+        let (mut caller, done) = Caller::with_future();
+        if let Some(tenure) = tenure {
+            caller = caller.only_if(move || tenure.lasts());
+        }
         // If the task has ended, the caller is dropped, which reports that.
         let _ = self.calls.send((call, caller));
         async move {

@@ -105,14 +105,17 @@ impl Subscription {
     }
 
     fn call(&self, kind: Kind, qos: Qos) -> impl Future<Output = Result<()>> {
-        self.connection.call(Call {
-            kind,
-            topic: self.filter.clone(),
-            payload: Bytes::new(),
-            qos,
-            retain: false,
-            properties: mqtt::Properties::default(),
-        })
+        self.connection.call(
+            Call {
+                kind,
+                topic: self.filter.clone(),
+                payload: Bytes::new(),
+                qos,
+                retain: false,
+                properties: mqtt::Properties::default(),
+            },
+            None,
+        )
     }
 }
 

@@ -87,9 +87,22 @@ class Claim:
     @property
     def kv(self) -> Kv:
         """The keys, with writes that are refused once this leadership is over. Locks and elections have none."""
+        return FencedKv(self._state._ask, self._fence("kv"))
+
+    async def publish(
+        self, topic: str, payload: Data, *, qos: int = 1, retain: bool = False, **properties: Unpack[Properties]
+    ) -> None:
+        """Publish as the leader. Once the lead is lost, this raises `LeaseEnded`, and the message is not sent again.
+
+        A message that was written to the socket in time cannot be recalled, so a stalled link can deliver it late.
+        """
+        more = native_keywords(properties, Properties) | {"fence": self._fence("publish")}
+        await self._state._ask("publish", topic=topic, payload=payload, qos=qos, retain=retain, **more)
+
+    def _fence(self, name: str) -> dict[str, int]:
         if not self._leads:
-            raise AttributeError("only the leadership of a node has `kv`, not a lock or a named election")
-        return FencedKv(self._state._ask, {"on": self._handle})
+            raise AttributeError(f"only the leadership of a node has `{name}`, not a lock or a named election")
+        return {"on": self._handle}
 
     def _repeats(self, error: Exception | None, *, was_interrupted: bool) -> bool:
         """Log a failure of its work, and return whether the work has to run again."""

@@ -190,6 +190,12 @@ class Claim:
         """The keys, with writes that are refused once this leadership is over. Locks and elections have none."""
         return Kv(self._claim.kv)
 
+    def publish(
+        self, topic: str, payload: Data, *, qos: int = 1, retain: bool = False, **properties: Unpack[Properties]
+    ) -> None:
+        """Publish as the leader, as :meth:`raft_over_mqtt.Claim.publish`."""
+        _wait(self._claim.publish(topic, payload, qos=qos, retain=retain, **properties))
+
     def on_stop(self, stop: Callable[[], object]) -> None:
         """Call `stop` on another thread when the work must stop, or at the latest before the claim is released.
 
