@@ -105,15 +105,13 @@ pub use codec::Properties;
 pub use encoding::PrefixMap;
 pub use identity::takes_username_as_client_id;
 pub use limit::LimitSource;
-pub use link::{Event, Incoming, SessionEpoch, SessionSetup, is_topic_filter};
+pub use link::{Event, Incoming, SessionEpoch, SessionSetup, is_topic_filter, topic_matches};
 pub use options::{
     MIN_PROGRESS_TIMEOUT, MQTT_MAX_PACKET, Options, OptionsError, Qos, Version, VersionError, Will,
 };
 pub use persistent::Persistence;
 pub use proxy::{Proxy, ProxyError, ProxyUrl};
 pub use reason::DisconnectReason;
-/// Whether a topic, the first argument, matches a filter. No topic that begins with `$` does.
-pub use rumqttc_v5::mqttbytes::matches as topic_matches;
 pub use subscriptions::MAX_SUBSCRIPTIONS;
 pub use tls::{TlsError, TlsFault, TlsFiles};
 pub use url::{BrokerUrl, Credentials, Scheme, UrlError};

@@ -386,6 +386,14 @@ pub(crate) fn is_topic(topic: &str) -> bool {
     (1..=MQTT_MAX_STRING).contains(&topic.len()) && !topic.contains(['+', '#', '\0'])
 }
 
+/// Whether a topic matches a filter. A leading `$` has to be spelled out [MQTT-4.7.2-1].
+pub fn topic_matches(topic: &str, filter: &str) -> bool {
+    // rumqttc matches no topic that begins with `$`.
+    let below = topic.strip_prefix('$').zip(filter.strip_prefix('$'));
+    let (topic, filter) = below.unwrap_or((topic, filter));
+    rumqttc_v5::mqttbytes::matches(topic, filter)
+}
+
 /// Whether a client can subscribe to this: `+` and `#` fill a level each, `#` the last one [MQTT-4.7.1].
 pub fn is_topic_filter(filter: &str) -> bool {
     if !(1..=MQTT_MAX_STRING).contains(&filter.len()) || filter.contains('\0') {

@@ -138,12 +138,14 @@ fn check_level(level: &str) -> Result<(), NameError> {
     if let Some(wrong) = level.chars().find(wrong) {
         return Err(NameError::Character(wrong));
     }
-    // The broker's own topics begin like this.
-    match level.starts_with('$') {
+    match BROKER_LEVELS.iter().any(|it| level.starts_with(it)) {
         true => Err(NameError::First('$')),
         false => Ok(()),
     }
 }
+
+/// Brokers keep topics that begin like these to themselves. Any other `$` is allowed, since it hides a cluster from `#`.
+const BROKER_LEVELS: [&str; 6] = ["$SYS", "$CONTROL", "$share", "$queue", "$aws", "$$"];
 
 impl Topics {
     /// The topics of `cluster` below `prefix`.

@@ -432,6 +432,12 @@ impl Trouble {
                 "nodes with another cluster key use this cluster's topics",
                 "start all nodes with the same --cluster-key-file. Until then this node founds no cluster",
             ),
+            Trouble::Forbidden { topic } if topic.starts_with('$') => Problem::new(
+                format!(
+                    "the broker does not deliver {topic}, so that no other node hears this one"
+                ),
+                "some brokers do not route topics that begin with `$`, and `#` in an access list does not cover them. Allow this prefix by name, or choose one without `$`",
+            ),
             Trouble::Forbidden { topic } => Problem::new(
                 format!(
                     "the broker does not let this node write {topic}, so that no other node hears it"

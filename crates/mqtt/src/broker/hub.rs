@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::{Bytes, BytesMut};
-use rumqttc_v5::mqttbytes::{QoS, matches, valid_filter};
+use rumqttc_v5::mqttbytes::{QoS, valid_filter};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -272,7 +272,8 @@ impl State {
 
     fn retained_for(&self, filter: &str, qos: QoS) -> Vec<Message> {
         let matching = self.retained.values();
-        let matching = matching.filter(|stored| matches(&stored.message.topic, filter));
+        let matching =
+            matching.filter(|stored| crate::topic_matches(&stored.message.topic, filter));
         let at = |message: Message| Message {
             qos: lower(message.qos, qos),
             ..message

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use rumqttc_v5::mqttbytes::{has_wildcards, matches};
+use rumqttc_v5::mqttbytes::has_wildcards;
 
 use super::packets::Wish;
 
@@ -54,7 +54,7 @@ impl Subscribers {
         let matching = self
             .filters
             .iter()
-            .filter(|(filter, _)| matches(topic, filter));
+            .filter(|(filter, _)| crate::topic_matches(topic, filter));
         let mut matched: BTreeMap<ClientNumber, Vec<Wish>> = BTreeMap::new();
         for (client, wish) in named.chain(matching.map(|(_, wishes)| wishes)).flatten() {
             if !(wish.no_local && *client == from) {

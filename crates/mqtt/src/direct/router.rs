@@ -16,8 +16,8 @@ use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use litemap::LiteMap;
+use rumqttc_v4::mqttbytes::QoS;
 use rumqttc_v4::mqttbytes::v4::Packet;
-use rumqttc_v4::mqttbytes::{QoS, matches};
 use tokio::sync::Notify;
 
 use super::login::{Login, Pass, Role};
@@ -364,7 +364,7 @@ impl Router {
                 filters.retain(|filter| !unsubscribe.topics.contains(filter));
             }
             Packet::Publish(publish) => match text(&publish.topic)? {
-                topic if topic.starts_with('$') => {
+                topic if topic.starts_with('$') && !self.is_of_cluster(topic) => {
                     self.on_notice(number, topic, publish.payload)?
                 }
                 _ if self.connection(number)?.peer.is_none() => return Err(Violation),
@@ -483,7 +483,7 @@ impl Router {
             return Err(Violation);
         }
         let mut own = self.setup.subscriptions.iter();
-        if own.any(|filter| matches(topic, filter)) {
+        if own.any(|filter| crate::topic_matches(topic, filter)) {
             // A copy, or what the node keeps of it would keep the whole read buffer.
             let (topic, payload) = (topic.to_owned(), Bytes::copy_from_slice(payload));
             self.tell(HubEvent::Message { topic, payload });
@@ -508,7 +508,9 @@ impl Router {
                 served.push(way);
             }
             let mut filters = connection.filters.iter();
-            if connection.waiting.len() < room && filters.any(|filter| matches(topic, filter)) {
+            if connection.waiting.len() < room
+                && filters.any(|filter| crate::topic_matches(topic, filter))
+            {
                 connection
                     .send(packet.get_or_insert_with(|| packets::publish(topic, payload.clone())));
             }
