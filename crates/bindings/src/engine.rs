@@ -146,11 +146,13 @@ impl Engine {
         }
     }
 
-    /// The work of a claim or worker has failed, and its release follows. No request, since the process may be exiting.
+    /// The work of a claim or worker has failed, or the program of a node or client. Its release follows. No request,
+    /// since the process may be exiting.
     pub fn crashed(&self, claim: u64) {
         match self.inner.handles.get(claim) {
             Some(Handle::Claim(claim)) => lock(&claim).iter().for_each(Claim::crashed),
             Some(Handle::Worker(worker)) => worker.finish(true),
+            Some(Handle::Cluster(access, _)) => access.messaging().report_failure(),
             _ => {}
         }
     }

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use raft_over_mqtt::__private::JsonApi;
 use raft_over_mqtt::kv::{Kv, Watch};
-use raft_over_mqtt::messaging::Subscription;
+use raft_over_mqtt::messaging::{Messaging, Subscription};
 use raft_over_mqtt::{Cluster, Error, Leadership};
 
 use crate::candidate::Entrant;
@@ -31,6 +31,10 @@ pub(crate) struct Access {
 impl Access {
     pub(crate) fn is_client(&self) -> bool {
         matches!(self.api.cluster(), Cluster::Client(_))
+    }
+
+    pub(crate) fn messaging(&self) -> Messaging {
+        self.api.cluster().messaging()
     }
 
     /// Adds the cause to the outcome of a request that got no answer.

@@ -48,6 +48,7 @@ pub use data::{Millis, Range, Sum};
 pub use engine::Engine;
 pub use failure::{Failure, Spelling};
 pub use message::MessageInfo;
+pub use mqtt::take_inherited_sockets;
 pub use node::NodeState;
 pub use options::{HandOverOptions, OneOrMany, Options, SwitchOr};
 pub use raft_over_mqtt::__private::{FINISH_TIMEOUT, Language, dir_named};

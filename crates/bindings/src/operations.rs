@@ -335,7 +335,7 @@ async fn perform(
             } else {
                 let messaging = match fence {
                     Some(fence) => handles.of_leadership(fence.on, Leadership::messaging)?,
-                    None => handles.api(on)?.cluster().messaging(),
+                    None => handles.access(on)?.messaging(),
                 };
                 messaging
                     .publish_with_properties(topic, payload.0, options, properties)
@@ -354,16 +354,11 @@ async fn perform(
             if let Some(birth) = birth {
                 will = will.birth(birth.0);
             }
-            handles
-                .api(on)?
-                .cluster()
-                .messaging()
-                .set_will(will)
-                .await?;
+            handles.access(on)?.messaging().set_will(will).await?;
             Answer::Nothing
         }
         Operation::Subscribe { filter, qos } => {
-            let messaging = handles.api(on)?.cluster().messaging();
+            let messaging = handles.access(on)?.messaging();
             let subscription = messaging.subscribe_with(filter, checked_qos(qos)?).await?;
             return made(Handle::Subscription(Arc::new(subscription.into())));
         }

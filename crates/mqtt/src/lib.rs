@@ -74,6 +74,7 @@ pub mod input;
 mod limit;
 mod link;
 mod negotiation;
+mod open_sockets;
 mod options;
 pub mod ordered;
 mod oversize;
@@ -106,6 +107,7 @@ pub use encoding::PrefixMap;
 pub use identity::takes_username_as_client_id;
 pub use limit::LimitSource;
 pub use link::{Event, Incoming, SessionEpoch, SessionSetup, is_topic_filter, topic_matches};
+pub use open_sockets::take_inherited_sockets;
 pub use options::{
     MIN_PROGRESS_TIMEOUT, MQTT_MAX_PACKET, Options, OptionsError, Qos, Version, VersionError, Will,
 };

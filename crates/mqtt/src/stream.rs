@@ -30,6 +30,7 @@ use tokio_tungstenite::tungstenite::protocol::WebSocketConfig;
 use tokio_tungstenite::tungstenite::{Error as WsError, Message};
 
 use crate::addresses;
+use crate::open_sockets::Recorded;
 use crate::options::Options;
 use crate::proxy::{self, ProxyUrl};
 use crate::reason::DisconnectReason;
@@ -194,6 +195,7 @@ async fn connect_tcp(options: &Options, peer: SocketAddr) -> io::Result<TcpStrea
 
 /// A TCP socket that sends at once and, unless told otherwise, acknowledges at once.
 pub(crate) struct Eager {
+    _recorded: Recorded,
     tcp: TcpStream,
     quick_ack: bool,
 }
@@ -206,8 +208,16 @@ impl Eager {
         let (broker, quick_ack) = (&options.broker, options.quick_ack);
         let unreachable = |source| unreachable(broker, source);
         let tcp = connect_tcp(options, address).await.map_err(unreachable)?;
-        tcp.set_nodelay(true).map_err(unreachable)?;
-        let stream = Self { tcp, quick_ack };
+        Eager::new(tcp, quick_ack).map_err(unreachable)
+    }
+
+    pub(crate) fn new(tcp: TcpStream, quick_ack: bool) -> io::Result<Self> {
+        tcp.set_nodelay(true)?;
+        let stream = Self {
+            _recorded: Recorded::new(&tcp),
+            tcp,
+            quick_ack,
+        };
         stream.acknowledge_at_once();
         Ok(stream)
     }

@@ -303,8 +303,9 @@ class RaftNode extends State {
     }
   }
 
-  /** The process exits with an error. On the leader, that counts as a failure of its work. */
+  /** The process exits with an error. That publishes the will, and on the leader counts as a failure of its work. */
   _crashed() {
+    if (this.#handle !== undefined) native().crashed(this.#handle);
     const [worker] = this.#workers;
     if (worker !== undefined && this.isLeader()) native().crashed(worker);
   }
@@ -388,6 +389,11 @@ class RaftClient extends State {
 
   async _on() {
     return this._running();
+  }
+
+  /** The process exits with an error, which publishes the will. */
+  _crashed() {
+    if (this.#handle !== undefined) native().crashed(this.#handle);
   }
 
   async close() {

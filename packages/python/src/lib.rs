@@ -183,10 +183,11 @@ fn signal_handled(signal: i32) {
     signals::set_owned(signal, true);
 }
 
-/// This process was forked off: guarded signals end it at once.
+/// This process was forked off: guarded signals end it at once. Returns the parent's sockets, for it to close.
 #[pyfunction]
-fn forked() {
+fn forked() -> Vec<usize> {
     signals::forked();
+    bindings::take_inherited_sockets()
 }
 
 /// The native part of `raft_over_mqtt`.

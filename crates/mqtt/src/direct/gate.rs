@@ -16,7 +16,8 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 use super::login::{self, Login, Pass};
 use super::sys;
-use crate::stream::ByteStream;
+use crate::open_sockets::Recorded;
+use crate::stream::{ByteStream, Eager};
 
 /// A login takes two round trips.
 pub(super) const LOGIN_TIME: Duration = Duration::from_secs(10);
@@ -29,7 +30,10 @@ const KERNEL_QUEUE: i32 = 256;
 
 /// A socket at which a [`Hub`](super::Hub) accepts connections.
 #[derive(Debug)]
-pub struct Listener(Kind);
+pub struct Listener {
+    _recorded: Recorded,
+    kind: Kind,
+}
 
 #[derive(Debug)]
 enum Kind {
@@ -64,20 +68,23 @@ impl Listener {
         socket.listen(KERNEL_QUEUE)?;
         let listener = TcpListener::from_std(socket.into())?;
         let bound = listener.local_addr()?;
-        Ok((Listener(Kind::Tcp(listener)), bound))
+        let (_recorded, kind) = (Recorded::new(&listener), Kind::Tcp(listener));
+        Ok((Listener { _recorded, kind }, bound))
     }
 
     /// Listens for clients on this machine that know the name; `None` where the system has no such sockets, or too many
     /// other nodes use the name.
     pub fn local(name: &str) -> Option<Listener> {
-        sys::listen(name).map(Kind::Local).map(Listener)
+        let listener = sys::listen(name)?;
+        let (_recorded, kind) = (Recorded::new(&listener), Kind::Local(listener));
+        Some(Listener { _recorded, kind })
     }
 
     async fn accept(&self) -> io::Result<(Box<dyn ByteStream>, Option<IpAddr>)> {
-        match &self.0 {
+        match &self.kind {
             Kind::Tcp(listener) => {
                 let (stream, remote) = listener.accept().await?;
-                stream.set_nodelay(true)?;
+                let stream = Eager::new(stream, false)?;
                 Ok((Box::new(stream), Some(remote.ip().to_canonical())))
             }
             Kind::Local(listener) => Ok((Box::new(listener.accept().await?.0), None)),

@@ -55,6 +55,9 @@ impl Runtime {
 
 impl Drop for Driver {
     fn drop(&mut self) {
+        if thread::panicking() {
+            self.node.messaging().report_failure();
+        }
         if !self.runtime.0.is_current_thread() {
             // An error means that the node has already stopped.
             let _ = self.runtime.block_on(self.node.shutdown());

@@ -1,6 +1,7 @@
 //! The handle for publishing and subscribing.
 
 use std::fmt;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, Weak};
 
 use bytes::Bytes;
@@ -163,7 +164,8 @@ impl Messaging {
 
     /// Sets the message that the broker publishes if this process dies or is cut off, and waits until the broker has it.
     ///
-    /// The will has a connection of its own, and is set again after each outage. It replaces an earlier one.
+    /// The will has a connection of its own, and is set again after each outage. It replaces an earlier one. A node that
+    /// stops while its work has failed, or in a panic, publishes it too.
     ///
     /// # Errors
     /// Fails if the topic is invalid, if the broker refuses the will or the login, or if the client is closed.
@@ -186,6 +188,12 @@ impl Messaging {
     /// Turns the [warnings on stderr](crate::NodeBuilder::stderr_warnings) on or off. A node's client shares its setting.
     pub fn set_stderr_warnings(&self, is_on: bool) {
         self.0.endpoint.log.stderr.set_on(is_on);
+    }
+
+    /// Reports that the program is ending with an error. Closing then publishes the Last Will, and does not withdraw it.
+    #[doc(hidden)]
+    pub fn report_failure(&self) {
+        self.0.endpoint.has_failed.store(true, Ordering::Relaxed);
     }
 
     /// Closes as a crash would.

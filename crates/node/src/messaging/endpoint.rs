@@ -1,6 +1,7 @@
 //! The broker for a program's own messages.
 
-use std::sync::OnceLock;
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use super::message::MessagingError;
@@ -18,6 +19,8 @@ pub(crate) struct Endpoint {
     pub(crate) mqtt: Mqtt,
     pub(crate) log: Log,
     pub(super) traits: BrokerTraits,
+    /// The program is ending with an error, so closing publishes its Last Will.
+    pub(super) has_failed: Arc<AtomicBool>,
     /// Whether another connection would end that of the node or client.
     has_one_connection: OnceLock<bool>,
 }
@@ -30,6 +33,7 @@ impl Endpoint {
             mqtt,
             log,
             traits: BrokerTraits::default(),
+            has_failed: Arc::default(),
             has_one_connection,
         }
     }

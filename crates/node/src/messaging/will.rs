@@ -1,7 +1,10 @@
 //! The Last Will of a [`Messaging`](super::Messaging) client.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use bytes::Bytes;
-use mqtt::{Event, Events, Publisher, SessionSetup, Will, rt};
+use mqtt::{Event, Events, Publisher, Qos, SessionSetup, Will, rt};
 use tokio::sync::watch;
 
 use super::connection::Closing;
@@ -38,6 +41,9 @@ impl LastWill {
     }
 
     /// Publishes this payload on the will's topic after each connect. Closing the client then publishes the will too.
+    ///
+    /// The client also listens on that topic, and repeats the birth if the will of an earlier process, or of another
+    /// node, arrives after it.
     pub fn birth(mut self, payload: impl AsRef<[u8]>) -> LastWill {
         self.birth = Some(Bytes::copy_from_slice(payload.as_ref()));
         self
@@ -88,7 +94,10 @@ impl LastWill {
             connected = self.first_connect(&publisher, &mut events) => connected?,
         }
         let (keeper, is_kept) = watch::channel(());
-        rt::spawn(boxed(self.keep(publisher, events, is_kept, closing)));
+        let has_failed = Arc::clone(&endpoint.has_failed);
+        rt::spawn(boxed(
+            self.keep(publisher, events, is_kept, closing, has_failed),
+        ));
         Ok(keeper)
     }
 
@@ -122,20 +131,31 @@ impl LastWill {
         mut events: Events,
         mut is_kept: watch::Receiver<()>,
         mut closing: watch::Receiver<Option<Closing>>,
+        has_failed: Arc<AtomicBool>,
     ) {
+        if self
+            .birth
+            .as_ref()
+            .is_some_and(|it| *it != self.will.payload)
+        {
+            // A broker that hangs up on this is not asked again.
+            let _ = publisher.subscribe([(self.will.topic.clone(), Qos::AtMostOnce)]);
+        }
         loop {
             tokio::select! {
                 biased;
                 _ = closing.changed() => break,
                 _ = is_kept.changed() => return publisher.disconnect().await,
-                Some(event) = events.next() => if let Event::Connected { .. } = event {
-                    self.publish_birth(&publisher);
+                Some(event) = events.next() => match event {
+                    Event::Connected { .. } => self.publish_birth(&publisher),
+                    Event::Message(it) if it.payload == self.will.payload => self.publish_birth(&publisher),
+                    _ => {}
                 },
             }
         }
         // A client that is dropped or killed just hangs up.
         if *closing.borrow() == Some(Closing::Drain) {
-            if self.birth.is_some() {
+            if self.birth.is_some() || has_failed.load(Ordering::Relaxed) {
                 self.publish(&publisher, &self.will.payload);
             }
             publisher.disconnect().await;

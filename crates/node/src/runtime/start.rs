@@ -464,6 +464,11 @@ impl NodeBuilder {
                 shared.save_work();
             }
             shared.end();
+            if result.is_err()
+                || shared.work().availability(clock::now()) == replica::Availability::Failed
+            {
+                messaging.report_failure();
+            }
             messaging.close().await;
             if let Err(error) = &result {
                 log.stopped(error);

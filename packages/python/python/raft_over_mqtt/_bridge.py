@@ -9,6 +9,7 @@ import os
 import re
 import select
 import signal
+import sys
 import threading
 import time
 import weakref
@@ -66,6 +67,8 @@ class Bridge:
         self._waiting: dict[int, asyncio.Future[Any]] = {}
         self._warners: dict[int, Callable[[str], None]] = {}
         self.has_ended = False
+        #: The handles of its nodes and clients that have set a Last Will.
+        self.wills: set[int] = set()
         try:
             loop.add_reader(self.engine.fileno(), self._take)
         except NotImplementedError:
@@ -177,6 +180,10 @@ class Bridge:
 
     def shut_down(self) -> None:
         """Stops all nodes at the end of the program. Later requests fail: no answer would come."""
+        # Python keeps an exception here that nothing has caught.
+        if isinstance(getattr(sys, "last_value", None), Exception) and not hasattr(sys, "ps1"):
+            for handle in self.wills:
+                self.engine.crashed(handle)
         self.engine.shut_down()
         self.has_ended = True
 
@@ -235,8 +242,10 @@ def hand_over_at_end() -> None:
 
 
 def _after_fork() -> None:
-    """Lets go of the locks that the parent's nodes hold: it could not start them again while this process lives."""
-    forked()
+    """Close the parent's connections and locks, which would otherwise outlast its death."""
+    for socket in forked():
+        with contextlib.suppress(OSError):
+            os.close(socket)
     handlers.reset()
     _bridges.clear()
     stores = list(directories)

@@ -350,8 +350,11 @@ class State(Kv):
         log_line(line, level, warning if self._prints_warnings else None)
 
     def _ends_with(self, error: BaseException | None) -> None:
+        """Report a block that has failed, which also publishes the will."""
         for claim in self._wins:
             claim._ends_with(error)
+        if self._way is not None and self._handle is not None and is_failure(error):
+            self._way.engine.crashed(self._handle)
 
     def _running(self) -> tuple[Bridge, int]:
         if self._way is None or self._handle is None:
@@ -390,6 +393,8 @@ class State(Kv):
 
         `birth` is published on the same topic after each connect. Closing then publishes the will too.
         """
+        way, handle = self._running()
+        way.wills.add(handle)
         await self._ask("setWill", topic=topic, payload=payload, qos=qos, retain=retain, birth=birth)
 
     async def subscribe(self, filter: str, *, qos: int = 1) -> Subscription:
