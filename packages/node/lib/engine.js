@@ -19,6 +19,9 @@ const waiting = new Map();
 /** Nodes and clients that run. It also keeps them from being collected. */
 const living = new Set();
 
+/** How many are still starting. */
+let starting = 0;
+
 /** What is held: it is to end before the process does. */
 const claims = new Set();
 
@@ -122,6 +125,17 @@ function some(values, holds) {
   return false;
 }
 
+/** Starts a node or a client. Process 1 would ignore a signal that comes meanwhile, so this listens first. */
+async function start(request, options) {
+  onSignals({ endNow, endWhenDone });
+  starting++;
+  try {
+    return await ask(request, options);
+  } finally {
+    starting--;
+  }
+}
+
 /** Notes a node or a client that runs. */
 function begin(node) {
   living.add(node);
@@ -150,7 +164,7 @@ function endNow() {
 
 /** Lets the process end once the program has finished its own work. Until then its nodes and clients go on. */
 function endWhenDone() {
-  if (isEnding || living.size === 0) return;
+  if (isEnding || living.size + starting === 0) return;
   isEnding = true;
   keepAlive();
   // A module that awaits `tryLead` would end with the exit code 13. Other listeners get their turn first.
@@ -174,4 +188,4 @@ function tell(listener, ...args) {
   }
 }
 
-module.exports = { ask, begin, claims, end, keepAlive, native, tell };
+module.exports = { ask, begin, claims, end, keepAlive, native, start, tell };

@@ -8,7 +8,7 @@ const {
   known,
   optionsOf,
 } = require('./arguments.js');
-const { ask, begin, end, keepAlive, native, tell } = require('./engine.js');
+const { ask, begin, end, keepAlive, native, start, tell } = require('./engine.js');
 const { RaftError, wrong } = require('./errors.js');
 const { CONSUME_OPTIONS, PUBLISH_OPTIONS, consume } = require('./messaging.js');
 const { MQTTClient } = require('./mqtt-client.js');
@@ -95,7 +95,7 @@ class RaftNode extends State {
 
   async #start() {
     const { stallTimeout = true, ...options } = clusterOptions(this._settings());
-    const { handle } = await ask({ op: 'start', options: { ...options, stallTimeout } });
+    const { handle } = await start({ op: 'start', options: { ...options, stallTimeout } });
     this._printsWarnings = options.stderrWarnings !== false;
     this.#handle = handle;
     this.#failure = undefined;
@@ -378,7 +378,7 @@ class RaftClient extends State {
     if (unused.length > 0) {
       process.emitWarning(`a client is no node, and has no use for ${unused.join(', ')}`, { code: 'RAFT_OPTION' });
     }
-    const { handle } = await ask({ op: 'connect', options }, { signal });
+    const { handle } = await start({ op: 'connect', options }, { signal });
     return new RaftClient(handle, options);
   }
 

@@ -154,9 +154,9 @@ class RaftClient(State):
         """Connect to the broker."""
         way = bridge()
         way.beat_for(self._stall_timeout)
+        hand_over_at_end()
         self._handle = (await way.ask("connect", options=self._given))["handle"]
         self._way = way
-        hand_over_at_end()
 
     async def close(self) -> None:
         """Give up its locks and elections, send what was published, and end the connection."""
@@ -355,11 +355,11 @@ class RaftNode(State):
         """Start it. It is there when this returns, and its cluster perhaps later: `wait_for_leader`."""
         way = bridge()
         way.beat_for(self._stall_timeout)
+        hand_over_at_end()
         started = await way.ask("start", options=self._given)
         self._way, self._handle, self._failure = way, started["handle"], None
         self._store, self._is_stopping = started["dataDir"], False
         directories.add(self._store)
-        hand_over_at_end()
         if self._calls["leader"] is not None:
             # A program that listens for the lead may act on it, like one that polls.
             self.is_leader()

@@ -507,8 +507,8 @@ class RaftClient(_State[_node.RaftClient]):
     def __init__(self, *args: Any, **options: Any) -> None:
         """Connect to the broker."""
         self._inner = _node.RaftClient(*args, **options)
-        _wait(self._inner.connect(), self._inner.close)
         hand_over_at_end()
+        _wait(self._inner.connect(), self._inner.close)
 
     def close(self) -> None:
         """Give up its locks and elections, send what was published, and end the connection."""
@@ -594,10 +594,10 @@ class RaftNode(_State[_node.RaftNode]):
                 self._callbacks = self._callbacks or _Callbacks()
                 options[name] = self._callbacks.later(options[name])
         self._inner = make(*args, **options)
+        hand_over_at_end()
         _wait(self._inner.start(), self._inner.stop)
         if self._callbacks is not None:
             self._callbacks.start()
-        hand_over_at_end()
 
     def stop(self) -> None:
         """Give up its locks and elections, hand the lead over if it has it, and stop."""
