@@ -338,7 +338,7 @@ async fn perform(
                     None => handles.access(on)?.messaging(),
                 };
                 messaging
-                    .publish_with_properties(topic, payload.0, options, properties)
+                    .publish_bytes(&topic, payload.0, options, properties)
                     .await?;
             }
             Answer::Nothing

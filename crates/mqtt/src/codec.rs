@@ -99,7 +99,7 @@ impl Properties {
     }
 
     /// What they add to a packet at most, with a byte of kind and two of length each.
-    pub(crate) fn size(&self) -> usize {
+    pub fn size(&self) -> usize {
         let texts: usize = self.texts().map(|it| it.len() + 3).sum();
         let data = self
             .correlation_data

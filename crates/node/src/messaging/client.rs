@@ -9,8 +9,9 @@ use mqtt::Qos;
 use mqtt::ordered::{Call, Kind};
 use tokio::sync::watch;
 
+use super::backlog::Backlog;
 use super::connection::{Closing, Connection};
-use super::message::check_characters;
+use super::message::{check_characters, check_topic};
 use super::{Endpoint, LastWill, Message, Properties, PublishOptions, Subscription, filter};
 use crate::brokers::connection::Mqtt;
 use crate::error::{Error, Result};
@@ -32,6 +33,7 @@ struct Inner {
     closing: watch::Sender<Option<Closing>>,
     /// Dropped after `closing`, so that a will is published and not withdrawn.
     pool: Mutex<Pool>,
+    backlog: Backlog,
 }
 
 /// Brokers differ in how many copies of a message they send for overlapping filters, and would repeat retained
@@ -57,6 +59,7 @@ impl Messaging {
         let inner = Inner {
             endpoint: Arc::new(endpoint),
             pool: Mutex::default(),
+            backlog: Backlog::default(),
             closing: watch::Sender::new(None),
         };
         Messaging(Arc::new(inner), None)
@@ -74,6 +77,7 @@ impl Messaging {
     ///
     /// # Errors
     /// Fails if the topic is invalid, if the broker refuses the message or the login, or if the client is closed.
+    /// Fails with [`QueueFull`](super::MessagingError::QueueFull) while 128 MiB are waiting for the broker.
     pub async fn publish(&self, topic: impl AsRef<str>, payload: impl AsRef<[u8]>) -> Result<()> {
         self.publish_with(topic, payload, PublishOptions::default())
             .await
@@ -116,15 +120,31 @@ impl Messaging {
         options: PublishOptions,
         properties: Properties,
     ) -> Result<()> {
+        let (topic, payload) = (topic.as_ref(), Bytes::copy_from_slice(payload.as_ref()));
+        self.publish_bytes(topic, payload, options, properties)
+            .await
+    }
+
+    /// The same without a copy of the payload. For the packages in other languages.
+    #[doc(hidden)]
+    pub async fn publish_bytes(
+        &self,
+        topic: &str,
+        payload: Bytes,
+        options: PublishOptions,
+        properties: Properties,
+    ) -> Result<()> {
         properties.texts().try_for_each(check_characters)?;
-        check_characters(topic.as_ref())?;
+        check_topic(topic)?;
         if self.0.closing.borrow().is_some() {
             return Err(Error::Closed);
         }
+        let size = topic.len() + payload.len() + properties.size();
+        let _room = self.0.backlog.reserve(size, &self.0.endpoint.log)?;
         let call = Call {
             kind: Kind::Publish,
-            topic: topic.as_ref().to_owned(),
-            payload: Bytes::copy_from_slice(payload.as_ref()),
+            topic: topic.to_owned(),
+            payload,
             qos: options.qos,
             retain: options.retain,
             properties,

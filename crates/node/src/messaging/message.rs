@@ -173,6 +173,12 @@ pub enum MessagingError {
     /// A consumer's handler cannot take its messages now. See [`Output::not_now`](super::Output::not_now).
     #[error(transparent)]
     NotNow(NotNow),
+    /// Publishes of 128 MiB are waiting for the broker. They stay queued, and this one was not added.
+    #[error(
+        "the queue of messages that wait for the broker has reached its limit of {} MiB, so further publishes fail: await each call, or give it a timeout",
+        super::backlog::MAX_BYTES >> 20
+    )]
+    QueueFull,
 }
 
 /// The error of [`Output::not_now`](super::Output::not_now).
@@ -188,6 +194,7 @@ impl MessagingError {
             Self::Refused { .. } | Self::OneConnection(_) => ErrorKind::Refused,
             Self::Unacknowledged(_) | Self::HandlerTimedOut(_) => ErrorKind::Unknown,
             Self::Interrupted => ErrorKind::Broker,
+            Self::QueueFull => ErrorKind::Busy,
             Self::NotNow(_) => ErrorKind::NotYet,
         }
     }

@@ -75,6 +75,7 @@
 //! }
 //! ```
 
+mod backlog;
 mod call_watch;
 mod client;
 mod connection;
