@@ -2,7 +2,7 @@
 
 use raft_over_mqtt::__private::Data;
 use raft_over_mqtt::messaging::{ConsumeOptions, Message, Properties, PublishOptions, Qos};
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::data::Millis;
 use crate::failure::Failure;
@@ -66,9 +66,20 @@ pub(crate) struct PropertiesInfo {
     #[serde(skip_serializing_if = "Option::is_none")]
     content_type: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(default, deserialize_with = "read_expiry")]
     expiry: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     user_properties: Option<Vec<(String, String)>>,
+}
+
+fn read_expiry<'de, D: Deserializer<'de>>(given: D) -> Result<Option<u32>, D::Error> {
+    let is_valid = |it: f64| it.fract() == 0.0 && (0.0..=u32::MAX.into()).contains(&it);
+    match Option::<f64>::deserialize(given) {
+        Ok(seconds) if seconds.is_none_or(is_valid) => Ok(seconds.map(|it| it as u32)),
+        _ => Err(serde::de::Error::custom(
+            "`expiry` must be a whole number of seconds, from 0 to 4294967295",
+        )),
+    }
 }
 
 impl From<Properties> for PropertiesInfo {

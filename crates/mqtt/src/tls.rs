@@ -93,6 +93,9 @@ pub enum TlsError {
         /// The key's file.
         key: PathBuf,
     },
+    /// An argument is an empty string.
+    #[error("`{0}` is empty: give the path of a PEM file, or its content, or leave it out")]
+    Empty(&'static str),
     /// A certificate was given without its key, or a key without its certificate.
     #[error("a client certificate needs both files: the certificate and its key")]
     Incomplete,

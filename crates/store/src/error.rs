@@ -1,6 +1,7 @@
 //! What can go wrong, by what the operator or the owner can do about it.
 
-use std::io;
+use std::path::Path;
+use std::{fs, io};
 
 /// An error in opening a data directory. The directory is unchanged, unless the error reports a
 /// failed attempt to modify it.
@@ -8,7 +9,8 @@ use std::io;
 pub enum OpenError {
     /// Another process is using the directory.
     #[error(
-        "{path} is in use by another process: stop that one, or give this node a data directory of its own"
+        "{path} is in use by another process{}: stop that one, or give this node a data directory of its own",
+        lock_holder(path).unwrap_or_default()
     )]
     Locked {
         /// The directory.
@@ -226,6 +228,24 @@ impl<T> Doing<T> for io::Result<T> {
             source,
         })
     }
+}
+
+/// Names the process that has locked a directory, if Linux shows it.
+fn lock_holder(directory: &str) -> Option<String> {
+    let inode = crate::sys::inode(&Path::new(directory).join(crate::LOCK))?;
+    let (locks, file) = (fs::read_to_string("/proc/locks").ok()?, format!(":{inode}"));
+    let pid: u32 =
+        locks
+            .lines()
+            .find_map(|line| match Vec::from_iter(line.split_whitespace())[..] {
+                [_, "FLOCK", _, _, pid, it, ..] if it.ends_with(&file) => pid.parse().ok(),
+                _ => None,
+            })?;
+    if pid == std::process::id() {
+        return Some(", or by another node of this one".to_owned());
+    }
+    let name = fs::read_to_string(format!("/proc/{pid}/comm")).ok()?;
+    Some(format!(" ({}, pid {pid})", name.trim().escape_debug()))
 }
 
 #[cfg(test)]

@@ -26,6 +26,10 @@ mod unix {
         options
     }
 
+    pub(crate) fn inode(path: &Path) -> Option<u64> {
+        Some(fs::metadata(path).ok()?.ino())
+    }
+
     pub(crate) fn lock_options() -> OpenOptions {
         data_options()
     }
@@ -114,6 +118,10 @@ mod windows {
         let mut options = OpenOptions::new();
         options.share_mode(FILE_SHARE_READ_WRITE);
         options
+    }
+
+    pub(crate) fn inode(_: &Path) -> Option<u64> {
+        None
     }
 
     /// Whether `path` still leads to the open lock file. A link on the way can have changed. The standard library has no

@@ -6,8 +6,9 @@ use super::message::{call_error, check_characters};
 use crate::error::Result;
 
 pub(super) fn check(filter: &str) -> Result<()> {
+    check_characters(filter)?;
     match mqtt::is_topic_filter(filter) {
-        true => Ok(check_characters(filter)?),
+        true => Ok(()),
         false => Err(call_error(
             CallError::InvalidFilter(filter.to_owned()),
             filter,

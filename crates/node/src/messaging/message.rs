@@ -200,8 +200,17 @@ impl MessagingError {
     }
 }
 
-/// Brokers may disconnect for a control character [MQTT 5, 1.5.4], such as the line end of a topic from a file.
+const MAX_TEXT: usize = u16::MAX as usize;
+
+/// Checks the length of a text, and that it has no control character, such as the line end of a topic from a file.
+/// Brokers may disconnect for one [MQTT 5, 1.5.4].
 pub(super) fn check_characters(topic: &str) -> Result<(), MessagingError> {
+    if topic.len() > MAX_TEXT {
+        let (start, size) = (String::from_iter(topic.chars().take(20)), topic.len());
+        return Err(MessagingError::Invalid(format!(
+            "the topic or property {start:?}… has {size} bytes, and MQTT allows {MAX_TEXT}"
+        )));
+    }
     match topic.contains(char::is_control) {
         true => Err(MessagingError::Invalid(format!(
             "the topic or property {topic:?} contains a control character"
@@ -211,8 +220,9 @@ pub(super) fn check_characters(topic: &str) -> Result<(), MessagingError> {
 }
 
 pub(super) fn check_topic(topic: &str) -> Result<(), MessagingError> {
+    check_characters(topic)?;
     match mqtt::is_topic_filter(topic) && !topic.contains(['+', '#']) {
-        true => check_characters(topic),
+        true => Ok(()),
         false => Err(MessagingError::Invalid(
             PublishError::InvalidTopic {
                 topic: topic.into(),

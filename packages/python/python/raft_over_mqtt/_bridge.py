@@ -139,7 +139,7 @@ class Bridge:
             elif loop is not self._loop() and not self.is_forked:
                 _fail(answer, Closed("this node, client or lock belongs to another event loop"))
             else:
-                number = self.engine.ask({"op": op, **request})
+                number = self.engine.ask({"op": op, **{name: _plain(it) for name, it in request.items()}})
                 self._waiting[number] = answer
         except ValueError as error:
             _fail(answer, OptionError(f"{op}: {_spelled(str(error))}"))
@@ -186,6 +186,11 @@ class Bridge:
                 self.engine.crashed(handle)
         self.engine.shut_down()
         self.has_ended = True
+
+
+def _plain(value: object) -> object:
+    """Copy a buffer into the `bytes` that the native part takes."""
+    return bytes(value) if isinstance(value, bytearray | memoryview) else value
 
 
 def _spelled(message: str) -> str:

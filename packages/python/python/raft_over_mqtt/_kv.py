@@ -9,7 +9,7 @@ from typing import Any
 from ._arguments import milliseconds, steps
 
 #: A key or a value: text is stored as UTF-8.
-Data = str | bytes
+Data = str | bytes | bytearray | memoryview
 
 
 @dataclass(frozen=True)

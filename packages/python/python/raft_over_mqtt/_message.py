@@ -39,7 +39,7 @@ class Properties(TypedDict, total=False):
     content_type: str | None
     #: The seconds after which the broker drops the message.
     expiry: int | None
-    user_properties: Sequence[tuple[str, str]]
+    user_properties: Mapping[str, str] | Sequence[tuple[str, str]]
 
 
 class ConsumeOptions(TypedDict, total=False):
@@ -77,6 +77,8 @@ def native_keywords(given: Mapping[str, object], model: type) -> dict[str, objec
     """Spell keywords as the native part does, and refuse those that `model` lacks."""
     for name in given.keys() - model.__annotations__.keys():
         raise OptionError(f"unknown option `{name}`; there is {', '.join(model.__annotations__)}")
+    if isinstance(pairs := given.get("user_properties"), Mapping):
+        given = {**given, "user_properties": list(pairs.items())}
     return {re.sub("_(.)", lambda it: it[1].upper(), name): value for name, value in given.items()}
 
 

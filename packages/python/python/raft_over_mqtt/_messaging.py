@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 from ._bridge import Asked, Bridge
 from ._calls import Calls, HandlerKv
 from ._handlers import handlers
-from ._kv import Kv
+from ._kv import Data, Kv
 from ._message import Message, Properties, message_of, native_keywords, reply_to
 from .errors import NotNow, RaftError
 
@@ -103,7 +103,7 @@ class Output:
         return self._way.engine.is_held(self._delivery["on"])
 
     def publish(
-        self, topic: str, payload: str | bytes, *, qos: int = 1, retain: bool = False, **properties: Unpack[Properties]
+        self, topic: str, payload: Data, *, qos: int = 1, retain: bool = False, **properties: Unpack[Properties]
     ) -> Coroutine[Any, Any, None]:
         """Queue a message. The one that is being handled is acknowledged only when the broker has accepted this one."""
         more: dict[str, Any] = native_keywords(properties, Properties) | self._delivery
@@ -116,7 +116,7 @@ class Output:
         return self._calls.expect(send())
 
     def reply(
-        self, request: Message, payload: str | bytes, **properties: Unpack[Properties]
+        self, request: Message, payload: Data, **properties: Unpack[Properties]
     ) -> Coroutine[Any, Any, None]:
         """Publish on the response topic of `request`, with its correlation data."""
         topic, properties = reply_to(request, properties)
