@@ -321,6 +321,8 @@ pub enum Trouble {
     WorkFailedLately,
     /// A part of the work has failed, and the program has not started it again.
     WorkPartlyFailed,
+    /// This node has the best metric, and lacks work. It is only logged, so that it cannot hold up a rollout.
+    PassedOver(Problem),
     /// The program's work has outlived its lease.
     WorkOverdue,
     /// A consumer is missing or stuck.
@@ -747,9 +749,10 @@ impl Trouble {
                 "the disk with the data directory has not finished a write for 10 s: this node confirms nothing meanwhile, so its vote is missing",
                 "Check the disk or card, and the kernel's log (dmesg)",
             ),
-            Trouble::Disk(problem) | Trouble::Config(problem) | Trouble::Consumer(problem) => {
-                problem.clone()
-            }
+            Trouble::Disk(problem)
+            | Trouble::Config(problem)
+            | Trouble::PassedOver(problem)
+            | Trouble::Consumer(problem) => problem.clone(),
             Trouble::NoBroker {
                 url,
                 cause,

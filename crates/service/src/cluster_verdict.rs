@@ -79,7 +79,7 @@ pub struct ClusterVerdict {
     pub reason: String,
     /// All problems, most serious first. Empty if the level is [`Level::Ok`].
     pub problems: Vec<Problem>,
-    /// A weakness of the way the site was set up, which does not lower the level.
+    /// A weakness of the way the site was set up, or why the best node does not lead. It does not lower the level.
     pub advice: Option<Problem>,
     /// The losses that are survived; `None` while the cluster is down.
     pub survival: Option<Survival>,
@@ -210,7 +210,7 @@ impl ClusterFacts {
         ClusterVerdict {
             level,
             reason,
-            advice: site.advice().filter(|_| findings.is_empty()),
+            advice: (site.advice().or_else(|| self.passed_over())).filter(|_| findings.is_empty()),
             problems: findings.into_iter().map(|it| it.problem).collect(),
             survival: Some(site.survival()),
         }
@@ -329,6 +329,12 @@ impl ClusterFacts {
         };
         findings.push(Finding::new(headline, remedy));
         findings
+    }
+
+    /// Why a node with a better metric than the leader's does not lead.
+    fn passed_over(&self) -> Option<Problem> {
+        let mut reports = self.nodes.iter().flat_map(|node| &node.report);
+        reports.find_map(|report| report.passed_over.clone())
     }
 
     fn consumer_problems(&self) -> impl Iterator<Item = &Problem> {

@@ -33,7 +33,7 @@ fn advice(voters: &[String], learners: usize) -> Option<String> {
         _ => return None,
     };
     Some(format!(
-        "if {fails} fails, writes stop; start a third node, or a witness on a third machine"
+        "if {fails} fails, writes stop; give both machines `--tiebreaker broker`, or start a third node, or a witness on a third machine"
     ))
 }
 

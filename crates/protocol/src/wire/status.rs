@@ -115,6 +115,12 @@ pub struct NodeReport {
     /// The result of its test of the paths; `None` while the test is running.
     #[n(5)]
     pub paths: Option<Paths>,
+    /// How many nodes can elect a leader without the other voters, as those of `elect` can while they store no keys.
+    #[n(6)]
+    pub min_nodes: Option<u8>,
+    /// Why it does not lead although its metric is better than the leader's.
+    #[n(7)]
+    pub passed_over: Option<Problem>,
 }
 
 /// A consumer, as the leader reports it.

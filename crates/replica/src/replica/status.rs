@@ -48,11 +48,18 @@ impl Replica {
             .iter()
             .map(Trouble::problem)
             .chain(self.steering.missing_vote(&self.cx, self.steering_facts()));
+        let replicas = self.backing.census().map_or(1, |it| it.replicas);
+        let needs_no_voters = self.cx.mode.is_elect() && !self.situation().cluster_has_keys();
+        let report = crate::NodeReport {
+            min_nodes: needs_no_voters.then(|| crate::backing::majority(replicas) as u8),
+            passed_over: self.steering.passed_over(&self.cx),
+            ..self.announcer.report(&self.cx, problems.collect())
+        };
         NodeFacts {
             status: self.status(),
             pair: self.pair_status(),
             direct_peers: self.cx.direct.peers.clone(),
-            report: Some(self.announcer.report(&self.cx, problems.collect())),
+            report: Some(report),
         }
     }
 

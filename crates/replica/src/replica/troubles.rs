@@ -18,6 +18,7 @@ impl Replica {
     /// The present troubles, most serious first.
     pub fn troubles(&self) -> Vec<Trouble> {
         let mut troubles = self.logged_troubles();
+        troubles.retain(|it| !matches!(it, Trouble::PassedOver(_)));
         // These have log lines of their own: one for each failure, each lost disk and each connection attempt.
         troubles.extend(match self.availability() {
             Availability::BackingOff => Some(Trouble::WorkFailedLately),
@@ -62,6 +63,7 @@ impl Replica {
             )
             .chain(self.duplicates.same_name_trouble(&self.cx))
             .chain(self.steering.cancelled_work(&self.cx))
+            .chain(self.steering.lasting_lack_of_work(&self.cx))
             .chain(self.announcer.consumer_troubles(&self.cx, self.work()))
             .chain(self.server.trouble())
             .chain(self.disk.troubles())

@@ -13,6 +13,7 @@
 use std::time::Duration;
 
 use protocol::name::{Metric, Name};
+use protocol::wire::Problem;
 use raft::Time;
 
 use crate::context::{Context, WITNESS};
@@ -23,6 +24,9 @@ use crate::work::{Availability, WorkSummary};
 
 /// How long a leader has to start the work that another node offers, before it hands over.
 const START_GRACE: Duration = Duration::from_secs(3);
+
+/// How long the best node may lack work before it warns. Its program may still be starting its consumers.
+const LACK_WARNING: Duration = Duration::from_secs(20);
 
 /// The inputs from which a node's rank follows.
 pub(super) struct Preference {
@@ -41,6 +45,7 @@ pub(super) struct Preference {
     /// A node that offers more than this one, and since when there is one.
     outdone_by: Option<(Name, Time)>,
     lacks_work: bool,
+    has_led: bool,
     is_outdated: bool,
     /// When the availability or `prefers_workers` last changed.
     pub(super) since: Time,
@@ -59,6 +64,7 @@ impl Preference {
             published_offers: String::new(),
             outdone_by: None,
             lacks_work: false,
+            has_led: false,
             is_outdated: false,
             since: Time(0),
         }
@@ -132,6 +138,7 @@ impl Steering {
 
     /// Decides whether idle nodes rank behind the others, and whether this node lacks work.
     pub(crate) fn update_workers(&mut self, cx: &mut Context) {
+        self.preference.has_led |= cx.leads();
         let has_changed = std::mem::take(&mut self.preference.is_outdated);
         if has_changed || has_news_of_nodes(cx) || self.is_last_match_gone(cx) {
             self.find_worker(cx);
@@ -218,6 +225,55 @@ impl Steering {
         Some(Trouble::WorkCancelled {
             waiting: self.preference.worker.clone()?,
         })
+    }
+
+    /// Says why this node does not lead, if its program has set a better metric than the leader's.
+    pub(crate) fn passed_over(&self, cx: &Context) -> Option<Problem> {
+        let leader = cx.presence.get(cx.leader()?.as_str());
+        let leader = leader.filter(|it| self.metric() < it.metric && !cx.leads() && !cx.witness)?;
+        self.metric().is_set().then_some(())?;
+        let (why, remedy) = match self.availability() {
+            Availability::SteppedDown => (
+                "it has stepped down, or its work has ended",
+                "wait, or start its work again",
+            ),
+            Availability::Ready
+                if self.own_rank(cx) != self.metric() && !self.preference.lacks_work =>
+            {
+                (
+                    "its program has not asked for the lead",
+                    "call `try_lead` or `consume` there",
+                )
+            }
+            Availability::Ready if self.preference.lacks_work => (
+                "it lacks a consumer, a filter or other work that another node has",
+                "start the same work on all nodes, and call `consume` beside `try_lead`, not inside it",
+            ),
+            Availability::Ready if !cx.is_voter(cx.endpoint.key) => {
+                ("it has no vote", "wait, or see `mqraft member list`")
+            }
+            Availability::Ready => (
+                "the lead moves only to a metric that is clearly better for a while",
+                "wait, or run `mqraft transfer`",
+            ),
+            // The verdict names a failure.
+            _ => return None,
+        };
+        let (name, leader) = (&cx.endpoint.name, &leader.name);
+        let summary = format!("{name} has a better metric than the leader {leader}, but {why}");
+        Some(Problem::new(summary, remedy))
+    }
+
+    /// The trouble of a node that would lead, but has lacked work ever since its start. In a rollout that adds a
+    /// consumer, the old nodes have had all work before.
+    pub(crate) fn lasting_lack_of_work(&self, cx: &Context) -> Option<Trouble> {
+        let it = &self.preference;
+        let lasts = it.lacks_work && !it.has_led && cx.now >= it.since + LACK_WARNING;
+        let is_due =
+            lasts && it.interest == Interest::Working && it.availability == Availability::Ready;
+        is_due
+            .then(|| self.passed_over(cx))?
+            .map(Trouble::PassedOver)
     }
 
     pub(crate) fn metric(&self) -> Metric {

@@ -1032,6 +1032,7 @@ fn a_status_with_a_report() {
             peers: vec![path],
             misses_flag: false,
         }),
+        ..Default::default()
     };
     let body = Body::Status(node_status(), None, None, Some(Box::new(report)), None);
     assert_eq!(body.version(), OLDEST);

@@ -313,6 +313,7 @@ impl<'a> Site<'a> {
     /// Advice for a cluster of several nodes that cannot lose a voter.
     pub(super) fn advice(&self) -> Option<Problem> {
         let is_weak = self.voters <= 2 && self.facts.nodes.len() > 1 && !self.is_pair();
+        let is_weak = is_weak && !self.online.iter().all(|it| self.can_elect(it, 1));
         let summary = format!("if {} fails, writes stop", self.online.join(" or "));
         self.weakness()
             .or_else(|| is_weak.then(|| Problem::new(summary, self.remedy_for_votes())))
@@ -376,6 +377,7 @@ impl<'a> Site<'a> {
         };
         let decision = match (&rest[..], lost) {
             _ if rest.len() > self.voters / 2 && rest.iter().any(can_lead) => None,
+            ([_, ..], _) if rest.iter().all(|it| self.can_elect(it, rest.len())) => None,
             _ if self.online.len() - rest.len() > lost.len() => Some(Obstacle::SharedMachine),
             ([survivor], [_]) if self.voters == 2 && self.is_pair() => {
                 let peer = self.online.iter().find(|it| *it != survivor);
@@ -463,6 +465,12 @@ impl<'a> Site<'a> {
 
     fn report(&self, node: &str) -> Option<&'a NodeReport> {
         self.facts.node(node)?.report.as_ref()
+    }
+
+    /// Whether this voter, with `count` nodes in all, elects a leader even without a majority of the voters.
+    fn can_elect(&self, voter: &str, count: usize) -> bool {
+        let least = self.report(voter).and_then(|it| it.min_nodes);
+        least.is_some_and(|least| count >= least.into())
     }
 
     fn paths(&self, node: &str) -> Option<&'a Paths> {
