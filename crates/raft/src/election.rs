@@ -1002,6 +1002,21 @@ mod tests {
         assert_eq!((raft.role(), raft.term()), (Role::Candidate, Term(2)));
     }
 
+    #[test]
+    fn the_answer_to_a_repeated_request_does_not_lengthen_the_timeout() {
+        let mut raft = pre_candidate();
+        raft.options.follows_link = true;
+        hear(&mut raft, NodeKey(2), 1, grant(2));
+        hear(&mut raft, NodeKey(3), 1, grant(2));
+        persist(&mut raft, 1);
+        let asked_at = raft.now;
+        for after in [10 * MS, 900 * MS] {
+            raft.now = asked_at + after;
+            raft.time_vote(NodeKey(2));
+            assert_eq!(raft.link_time(), 10 * MS);
+        }
+    }
+
     /// No vote is counted before it can have been cast: after our own was on disk.
     #[test]
     fn a_vote_that_was_not_asked_for_is_not_counted() {

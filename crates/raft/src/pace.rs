@@ -323,9 +323,12 @@ impl Raft {
         self.pace.campaign = Some((self.term(), self.now));
     }
 
-    /// A vote that comes after the campaign was given up tells how long the next one has to last.
+    /// A vote that comes after the campaign was given up tells how long the next one has to last. Only the first counts,
+    /// since further ones answer requests that were repeated later.
     pub(crate) fn time_vote(&mut self, voter: NodeKey) {
+        let answered_at = self.pace.members.get(&voter).map(|(_, at)| *at);
         if let Some((term, asked_at)) = self.pace.campaign
+            && answered_at <= Some(asked_at)
             && term == self.term()
             && !self.leads()
             && self.configuration().is_voter(voter)
