@@ -9,7 +9,7 @@ use raft::LogPosition;
 
 use crate::context::Phase;
 use crate::formation::evidence::Evidence;
-use crate::interface::{Effect, Event};
+use crate::interface::{Effect, Event, Storage};
 use crate::pair::{Loss, PairEvent};
 use crate::replica::Replica;
 use crate::survivors::{Choice, awaited_by_newcomer};
@@ -131,12 +131,17 @@ impl Replica {
         if !is_newcomer && !self.awaits_keys() && self.log_end_as_survivor().is_none() {
             return;
         }
-        // Reviving this cluster beside another one with keys would leave a conflict for the operator.
         if !self
             .survivors
             .have_holders_ended(&self.cx, self.backing.census())
-            || self.split_brain.hears_other_keys()
         {
+            return;
+        }
+        // Reviving this cluster beside another one with keys would leave a conflict for the operator.
+        if self.split_brain.hears_other_keys() {
+            if !is_newcomer && self.cx.storage == Storage::Ephemeral {
+                self.with_split_brain(|split, node, _| split.join_other_keys(node));
+            }
             return;
         }
         if !is_newcomer && !self.is_best_survivor(false) {

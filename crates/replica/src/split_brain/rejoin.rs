@@ -6,6 +6,7 @@
 
 use std::cmp::Ordering;
 
+use protocol::name::Name;
 use raft::Term;
 
 use super::others::ForeignClusterState;
@@ -19,7 +20,20 @@ impl SplitBrain {
         }
         let is_winner = |state| has_won(state, node) && has_risen_above(state, node);
         let winner = self.others.leaders().find(|(_, state)| is_winner(state));
-        let winner = winner.map(|(name, _)| name.clone());
+        self.rejoin(node, winner.map(|(name, _)| name.clone()));
+    }
+
+    /// Leaves a cluster of ephemeral nodes whose other members have ended, for one that has stored keys since.
+    pub(crate) fn join_other_keys(&mut self, node: &Situation<'_>) {
+        let is_successor = |state: &ForeignClusterState| {
+            state.has_keys && state.report.highest_token >= node.highest_token()
+        };
+        let successor = self.others.leaders().find(|(_, state)| is_successor(state));
+        let successor = successor.filter(|_| !self.is_retiring());
+        self.rejoin(node, successor.map(|(name, _)| name.clone()));
+    }
+
+    fn rejoin(&mut self, node: &Situation<'_>, winner: Option<Name>) {
         if let Some(winner) = winner.filter(|_| self.have_claims_ended(node)) {
             self.act(Action::KeepState(winner.clone()));
             self.retire_now(node, winner);
