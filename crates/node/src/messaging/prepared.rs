@@ -42,15 +42,30 @@ impl Prepared {
     /// Continues the attempts from the broker's copies if the keys were lost. A leader that finds a record uses its copy
     /// too, so that none outlasts its record.
     pub(super) async fn use_copies(&mut self, consumer: &Consumer, has_lost_keys: bool) {
-        let use_copy = async |stored: &mut Option<StoredAttempts>| {
-            if let Some(stored) = stored.as_mut().filter(|it| has_lost_keys || it.exists()) {
-                stored.use_copy(consumer).await;
+        if has_lost_keys && self.attempts.is_some() && consumer.broker_retains_nothing() {
+            consumer.warn_rarely("attempts", || {
+                "its attempts count anew, since the cluster is new and the broker retains no messages. A message that \
+                 crashes every node may never become a dead letter: let the broker retain messages, or give the nodes lasting disks"
+                    .to_owned()
+            });
+        }
+        let needs_copy = |it: &&mut StoredAttempts| has_lost_keys || it.exists();
+        let attempts = self.attempts.as_mut().filter(needs_copy);
+        let pass = self.retained_attempts.as_mut().filter(needs_copy);
+        // The connection that is open already goes first, and another replaces it meanwhile.
+        let open = self.retained_connection.take_if(|_| pass.is_some());
+        let is_taken = open.is_some();
+        let use_copy = async |stored: Option<&mut StoredAttempts>, side| {
+            if let Some(stored) = stored {
+                stored.use_copy(consumer, side).await;
             }
         };
-        tokio::join!(
-            use_copy(&mut self.attempts),
-            use_copy(&mut self.retained_attempts),
+        let ((), (), replacement) = tokio::join!(
+            use_copy(attempts, None),
+            use_copy(pass, open),
+            when(is_taken, consumer.side_connection(None)),
         );
+        self.retained_connection = self.retained_connection.take().or(replacement.flatten());
     }
 }
 

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use super::consumer::Consumer;
 use super::exact::settled;
+use super::retained::SideConnection;
 use super::{Message, Output, PublishOptions};
 use crate::error::Result;
 use crate::state::kv::Kv;
@@ -86,9 +87,9 @@ impl StoredAttempts {
     }
 
     /// Continues from the broker's copy and keeps it up to date, unless the broker forbids its topic.
-    pub(super) async fn use_copy(&mut self, consumer: &Consumer) {
+    pub(super) async fn use_copy(&mut self, consumer: &Consumer, side: Option<SideConnection>) {
         let topic = consumer.topic(self.pass.as_ref().map_or(COPY, |_| PASS_COPY));
-        if let Some(record) = consumer.swap_retained(topic.clone(), None).await {
+        if let Some(record) = consumer.swap_retained_on(side, topic.clone(), None).await {
             if self.stored.is_none() && !record.is_empty() {
                 self.resume(record.as_bytes());
             }
