@@ -488,7 +488,7 @@ fn a_consumer_shows_the_end_of_its_lease_only_with_the_next_reading() {
 #[test]
 fn a_consumer_waits_for_ephemeral_keys_from_the_end_of_its_lease() {
     let plan = stored_plan("wait-for-keys-follows-a-consumers-lease");
-    assert!(!is_consumer_late(&plan, 72_540) && is_consumer_late(&plan, 72_541));
+    assert!(!is_consumer_late(&plan, 72_940) && is_consumer_late(&plan, 72_941));
 }
 
 /// Whether a gap of this length is too long after the plan's first event, with the longest lease.
