@@ -2,10 +2,11 @@
 
 use super::{Court, LONG, gist};
 use crate::history::Fact;
+use crate::plan::Event;
 
 impl Court<'_> {
     pub(super) fn progress(&mut self) {
-        if self.timeline.is_working() || self.may_need_operator() {
+        if self.timeline.is_working() || self.may_need_operator() || self.cannot_count_attempts() {
             return;
         }
         let since = self.timeline.stopped_since().unwrap_or_default();
@@ -31,5 +32,17 @@ impl Court<'_> {
             error.unwrap_or("no error")
         );
         self.find(&["progress", self.work(), &symptom], detail);
+    }
+
+    /// Without disks and retained messages, no count outlasts a crash of all nodes. The consumer has to warn of that.
+    fn cannot_count_attempts(&self) -> bool {
+        let is_warning = |fact: &Fact| matches!(fact, Fact::Log { is_warning: true, message, .. } if message.contains("attempts count anew"));
+        self.plan.options.ephemeral
+            && self.plan.broker.retains_nothing
+            && self
+                .plan
+                .events()
+                .any(|it| it == Event::Poison { crashes: true })
+            && self.history.0.iter().any(|(_, fact)| is_warning(fact))
     }
 }

@@ -491,6 +491,34 @@ fn a_consumer_waits_for_ephemeral_keys_from_the_end_of_its_lease() {
     assert!(!is_consumer_late(&plan, 72_940) && is_consumer_late(&plan, 72_941));
 }
 
+#[test]
+fn a_crashing_message_may_stop_a_consumer_only_with_nothing_to_count_on_and_a_warning() {
+    let mut plan = stored_plan("attempts-need-a-disk-or-retained-messages");
+    let is_stopped = |plan: &Plan, message: &str| {
+        let warning = Fact::Log {
+            node: "a".into(),
+            is_warning: true,
+            message: message.into(),
+        };
+        let history = History(vec![
+            (0, phase(Phase::Start)),
+            (20_000, phase(Phase::Event(plan.steps[1].event))),
+            (20_000, Fact::FaultsEnded),
+            (21_000, Fact::Published(1)),
+            (30_000, warning),
+            (200_000, phase(Phase::Stop)),
+        ]);
+        let findings = judge(plan, &history);
+        findings
+            .iter()
+            .any(|it| it.signature.starts_with("progress"))
+    };
+    assert!(!is_stopped(&plan, "its attempts count anew"));
+    assert!(is_stopped(&plan, "another warning"));
+    plan.broker.retains_nothing = false;
+    assert!(is_stopped(&plan, "its attempts count anew"));
+}
+
 /// Whether a gap of this length is too long after the plan's first event, with the longest lease.
 fn is_consumer_late(plan: &Plan, gap: u64) -> bool {
     let history = History(vec![
