@@ -300,7 +300,11 @@ impl Raft {
 
     fn ask_for_committed(&mut self) {
         let (source, rounds) = self.source();
-        let patience = self.patience(rounds);
+        let mut patience = self.patience(rounds);
+        if source.is_none() && rounds == 0 {
+            // Nobody is asked. The statuses of other voters take one round trip, however slow the link is.
+            patience = patience.min(self.rank_delay().max(5 * self.options.rank_delay));
+        }
         let fetching = &mut self.fetching;
         fetching.asked_at = self.now;
         fetching.ask_at = self.now + patience;
