@@ -78,7 +78,7 @@ impl Engine {
         let is_ordered = request.fence.is_some()
             || matches!(
                 request.operation,
-                Operation::Publish { .. } | Operation::Handled { .. } | Operation::Release
+                Operation::Publish(_) | Operation::Handled { .. } | Operation::Release
             );
         let mut work = Box::pin(async move {
             let on = request.on;

@@ -44,7 +44,9 @@ impl Access {
                 self.silence.on_answer();
                 Ok(answer)
             }
-            Err(failure) => Err(failure.of_silence(self.api.cluster(), &self.silence).await),
+            Err(failure) => {
+                Err(Box::pin(failure.of_silence(self.api.cluster(), &self.silence)).await)
+            }
         }
     }
 }

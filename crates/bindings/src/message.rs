@@ -1,11 +1,14 @@
 //! Messages, and the options for publishing and consuming them, as another language has them.
 
 use raft_over_mqtt::__private::Data;
+use raft_over_mqtt::Leadership;
 use raft_over_mqtt::messaging::{ConsumeOptions, Message, Properties, PublishOptions, Qos};
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::data::Millis;
 use crate::failure::Failure;
+use crate::handles::Handles;
+use crate::request::Fence;
 
 const DEFAULT_ATTEMPTS: u32 = 3;
 
@@ -53,6 +56,47 @@ pub(crate) fn publish_options(
     Ok(PublishOptions::default()
         .qos(checked_qos(qos)?)
         .retain(retain == Some(true)))
+}
+
+/// The arguments of a publish.
+#[derive(Clone, Debug, Deserialize)]
+pub(crate) struct Publish {
+    topic: String,
+    payload: Data,
+    qos: Option<u8>,
+    retain: Option<bool>,
+    delivery: Option<u64>,
+    #[serde(flatten)]
+    properties: PropertiesInfo,
+}
+
+impl Publish {
+    /// Publishes through the node, client or consumer `on`, and with a `fence` as that leader.
+    pub(crate) async fn send(
+        self,
+        handles: &Handles,
+        on: u64,
+        fence: Option<Fence>,
+    ) -> Result<(), Failure> {
+        let (topic, Data(payload)) = (self.topic, self.payload);
+        let (options, properties) = (
+            publish_options(self.qos, self.retain)?,
+            self.properties.into(),
+        );
+        if let Some(delivery) = self.delivery {
+            let out = handles.consumer(on)?.output(delivery)?;
+            return Ok(out
+                .publish_with_properties(topic, payload, options, properties)
+                .await?);
+        }
+        let messaging = match fence {
+            Some(fence) => handles.of_leadership(fence.on, Leadership::messaging)?,
+            None => handles.access(on)?.messaging(),
+        };
+        Ok(messaging
+            .publish_bytes(&topic, payload, options, properties)
+            .await?)
+    }
 }
 
 /// The properties of MQTT 5. Those that a message lacks are left out.

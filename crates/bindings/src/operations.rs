@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raft_over_mqtt::__private::{Data, Excess, JsonApi, JsonReply, Worker};
+use raft_over_mqtt::Client;
 use raft_over_mqtt::config::WriteAccess;
 use raft_over_mqtt::coordination::{Contender, Progress};
 use raft_over_mqtt::kv::{KeyRange, Kv, LeaseId, Value, Write, Written};
 use raft_over_mqtt::messaging::LastWill;
-use raft_over_mqtt::{Client, Leadership};
 
 use crate::answer::{Answer, Change, Entry, Event, MemberInfo};
 use crate::candidate::{Entrant, Warn, must_give_way, stand};
@@ -42,12 +42,17 @@ pub(crate) async fn carry_out(
     heart: &Arc<Heart>,
     warn: Warn<'_>,
 ) -> Result<Done, Failure> {
+    // Many publishes may wait for the broker, so they do not take the memory of the largest operation.
+    if let Operation::Publish(publish) = request.operation {
+        publish.send(handles, request.on, request.fence).await?;
+        return Ok((Answer::Nothing, None));
+    }
     // This check names the limit. The library must refuse a handler's call too, so that it splits the batch.
     let size = check_size(&request.operation);
     if request.fence.is_none_or(|it| it.delivery.is_none()) {
         size?;
     }
-    let done = perform(request, number, handles, heart, warn).await;
+    let done = Box::pin(perform(request, number, handles, heart, warn)).await;
     size?;
     done
 }
@@ -319,30 +324,7 @@ async fn perform(
                 token: token.value(),
             })
         }
-        Operation::Publish {
-            topic,
-            payload,
-            qos,
-            retain,
-            delivery,
-            properties,
-        } => {
-            let (options, properties) = (publish_options(qos, retain)?, properties.into());
-            if let Some(delivery) = delivery {
-                let out = handles.consumer(on)?.output(delivery)?;
-                out.publish_with_properties(topic, payload.0, options, properties)
-                    .await?;
-            } else {
-                let messaging = match fence {
-                    Some(fence) => handles.of_leadership(fence.on, Leadership::messaging)?,
-                    None => handles.access(on)?.messaging(),
-                };
-                messaging
-                    .publish_bytes(&topic, payload.0, options, properties)
-                    .await?;
-            }
-            Answer::Nothing
-        }
+        Operation::Publish(_) => unreachable!("`carry_out` sends it"),
         Operation::SetWill {
             topic,
             payload,

@@ -5,7 +5,7 @@ use serde::Deserialize;
 
 use crate::candidate::CandidateOptions;
 use crate::data::{Millis, Range};
-use crate::message::{ConsumerOptions, PropertiesInfo};
+use crate::message::{ConsumerOptions, Publish};
 use crate::options::Options;
 use crate::session::Call;
 
@@ -154,15 +154,7 @@ pub(crate) enum Operation {
     },
     // The program's own messages.
     /// Publishes through a node or client, or through a consumer on behalf of a `delivery`.
-    Publish {
-        topic: String,
-        payload: Data,
-        qos: Option<u8>,
-        retain: Option<bool>,
-        delivery: Option<u64>,
-        #[serde(flatten)]
-        properties: PropertiesInfo,
-    },
+    Publish(Publish),
     SetWill {
         topic: String,
         payload: Data,

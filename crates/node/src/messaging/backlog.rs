@@ -9,7 +9,7 @@ use crate::log::Log;
 pub(super) const MAX_BYTES: usize = 128 << 20;
 
 /// What each message counts in addition to its own size, for the call that waits with it.
-const OVERHEAD: usize = 256;
+const OVERHEAD: usize = 1024;
 
 #[derive(Default)]
 pub(super) struct Backlog {
