@@ -110,11 +110,11 @@ pub(crate) async fn facts(
 pub(crate) async fn services(client: &Client, statuses: &[NodeStatus]) -> Option<Services> {
     let (leader, _) = leader_of(statuses)?;
     let leader = statuses.iter().find(|status| status.node == leader)?;
-    let wait = if leader.is_leader {
-        FIRST_WAIT
-    } else {
-        AGREED_WAIT
+    // A leader with a lease has a majority, which may be much farther from the broker than this client is.
+    let wait = match leader.is_leader {
+        true => FIRST_WAIT.max(client.timeout().left()),
+        false => client.status_wait(AGREED_WAIT),
     };
-    let kv = client.kv().with_timeout(client.status_wait(wait));
+    let kv = client.kv().with_timeout(wait);
     kv.watch_services().await.ok()
 }
