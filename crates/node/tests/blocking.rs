@@ -43,6 +43,53 @@ fn another_leads(nodes: &[RaftNode]) -> bool {
 }
 
 #[test]
+fn a_callback_ends_blocking_work_and_work_without_one_is_reported() {
+    let cluster = three(|node| node.stall_timeout(Duration::from_secs(3600)));
+    let [a, b, _] = &cluster.nodes;
+    let is_ok = || a.health().expect("it runs").is_node_ok;
+    let is_reported = || {
+        let lines = a.as_async().log_lines(0);
+        (lines.iter()).any(|it| it.level == "error" && it.message.contains("still runs"))
+    };
+    for has_callback in [true, false] {
+        let ((stop, stopped), (begins, begun)) = (mpsc::channel(), mpsc::channel());
+        thread::scope(|scope| {
+            let (callback, mut runs) = (stop.clone(), 0);
+            scope.spawn(move || {
+                a.try_lead(|leadership| {
+                    runs += 1;
+                    if runs == 1 {
+                        let stop = callback.clone();
+                        if has_callback {
+                            leadership.on_stop(move || stop.send(()).expect("it waits"))?;
+                        }
+                        begins.send(()).expect("the test waits");
+                        stopped.recv().expect("a sender");
+                    }
+                    Ok::<_, Error>(())
+                })
+            });
+            begun.recv_timeout(SOON).expect("the work begins");
+            b.is_leader();
+            a.step_down(4 * SOON).expect("it runs");
+            assert!(another_leads(&cluster.nodes));
+            if !has_callback {
+                assert!(wait_for(SOON, is_reported));
+                assert!(!is_ok());
+                assert!(wait_for(SOON, || {
+                    let problems = b.health().expect("it runs").verdict.problems;
+                    problems.iter().any(|it| it.summary.contains("still runs"))
+                }));
+                stop.send(()).expect("it waits");
+            }
+            assert!(wait_for(SOON, is_ok));
+            a.step_down(Duration::ZERO).expect("it runs");
+        });
+        assert_eq!(is_reported(), !has_callback);
+    }
+}
+
+#[test]
 fn keys_are_written_read_and_watched() {
     let cluster = three(|node| node);
     let [a, b, _] = &cluster.nodes;

@@ -16,6 +16,7 @@ const NAMES: &[&str] = &[
     "election",
     "forwarder",
     "lock",
+    "own_client",
     "presence",
     "state_machine",
     "watch",
@@ -48,7 +49,7 @@ fn every_example_is_tested_stands_alone_and_is_in_the_manual() {
                 .strip_prefix("use ")
                 .and_then(|path| path.split_once("::"))
             {
-                let allowed = ["std", "raft_over_mqtt", "tokio", "serde"];
+                let allowed = ["std", "raft_over_mqtt", "tokio", "serde", "rumqttc"];
                 assert!(allowed.contains(&first), "{name}: {line}");
             }
         }
@@ -91,6 +92,24 @@ fn forwarder() {
     copies.start(&["gw-2"]);
     let mut forwarded = std::iter::from_fn(|| client.receive(2 * SOON));
     assert!(forwarded.any(|it| it.topic == "out/gw-2" && it.payload == "while no node runs"));
+}
+
+#[test]
+fn own_client() {
+    let page = std::fs::read_to_string(root().join("docs/porting.md")).expect("a page");
+    let source = std::fs::read_to_string(root().join("examples/own_client.rs")).expect("a file");
+    let (_, section) = page.split_once("## rumqttc").expect("a section");
+    let mut added = section.lines().filter_map(|line| line.strip_prefix('+'));
+    assert!(added.all(|line| source.contains(line)));
+
+    let mut copies = Copies::of("own_client");
+    copies.start(&["gw-1"]);
+    copies.line("listening");
+    copies.start(&["gw-2"]);
+    copies.kill(0);
+    copies.line("listening");
+    testkit::PlainClient::connect(&copies.broker.url()).retain("sensors/hall", "21");
+    copies.line("sensors/hall");
 }
 
 #[test]

@@ -24,11 +24,11 @@ node_red=${MQRAFT_NODE_RED:-$(node -p 'parseInt(process.versions.node) >= 22 ? "
 package=$(node "$here/../pack.js" "$folder")
 nodes=$(node "$here/../../node-red/pack.js" "$folder")
 cp "$here"/*.js "$here"/*.ts "$here"/../examples/*.js "$here"/../../node-red/test/*.{js,xz} "$folder"
-cp "$here/../../../crates/node/tests/endings.txt" "$folder"
+cp "$here/../../../crates/node/tests/endings.txt" "$here/../../../docs/porting.md" "$folder"
 cd "$folder"
 npm init -y >/dev/null
 npm install --no-audit --no-fund --silent "./$package" "./$nodes" "node-red@$node_red" \
-  typescript@5 @types/node@20 @biomejs/biome@2 express@5 esbuild@0 webpack@5
+  typescript@5 @types/node@20 @biomejs/biome@2 express@5 esbuild@0 webpack@5 mqtt@5
 grep -q '^ring ' node_modules/node-raft-over-mqtt/LICENSE-THIRD-PARTY.txt
 (cd "$here/../.." && "$folder/node_modules/.bin/biome" check .)
 node_modules/.bin/tsc --noEmit --strict --module nodenext --target es2022 --lib es2023,esnext.disposable types.ts

@@ -23,7 +23,7 @@ fi
 python3 -m venv "$folder/venv"
 PATH=$folder/venv/bin:$PATH
 pip install --quiet --disable-pip-version-check --no-compile 'maturin>=1.9,<2' 'ruff<1' 'mypy<3' pytest uvloop \
-  gunicorn uvicorn starlette flask
+  gunicorn uvicorn starlette flask paho-mqtt aiomqtt
 ruff check "$package"
 ruff format --check "$package"
 notices=$package/../release/notices.py
@@ -41,7 +41,7 @@ else
   pip install --quiet --disable-pip-version-check "$folder"/raft_over_mqtt-*.whl
 fi
 cp "$package"/tests/*.py "$package"/examples/*.py "$package/README.md" "$folder"
-cp "$package/../../crates/node/tests/endings.txt" "$folder"
+cp "$package/../../crates/node/tests/endings.txt" "$package/../../docs/porting.md" "$folder"
 cd "$folder"
 # As the oldest Python that pyproject.toml allows.
 mypy --strict --python-version 3.10 --package raft_over_mqtt

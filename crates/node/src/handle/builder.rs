@@ -287,6 +287,8 @@ impl NodeBuilder {
     }
 
     /// Sets the topic prefix, which can have up to three levels. The default is `raft`.
+    ///
+    /// One that begins with `$`, such as `$raft`, keeps the nodes' messages from clients that subscribe to `#`.
     pub fn prefix(mut self, prefix: impl Into<String>) -> NodeBuilder {
         self.prefix = prefix.into();
         self

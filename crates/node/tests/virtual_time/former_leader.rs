@@ -7,6 +7,7 @@ use raft_over_mqtt::testing::TestCluster;
 use raft_over_mqtt::{Client, Error};
 use testkit::wait_for_answer;
 
+use crate::common::consumers::{next_text, observe};
 use crate::common::{NAMES, SOON, mqtt, until, within};
 use crate::setup::voters;
 
@@ -74,6 +75,34 @@ async fn only_an_unfenced_write_that_is_still_awaited_outlasts_a_failover() {
         Err(Error::LeadershipLost)
     ));
     assert_eq!(fenced.get_str("fenced").await.unwrap().unwrap(), "new");
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_an_unfenced_publish_outlasts_a_failover() {
+    let cluster = voters(&NAMES, |node| node).await;
+    let (old, (_observer, mut out)) = (cluster.leader().await, observe(cluster.url()).await);
+    let leadership = within(SOON, old.leadership()).await.unwrap();
+    let (fenced, plain) = (leadership.messaging(), old.messaging());
+    fenced.publish("out", "first").await.unwrap();
+    assert_eq!(next_text(&mut out).await, "first");
+
+    cluster.cut_off(old.name());
+    let failover = async {
+        let has_successor = || cluster.nodes().iter().any(|it| it.is_leader());
+        leadership.lost().await;
+        until(SOON, "a successor", has_successor).await;
+        cluster.reconnect(old.name());
+    };
+    let (refused, sent, ()) = tokio::join!(
+        fenced.publish("out", "fenced"),
+        plain.publish("out", "plain"),
+        failover
+    );
+    sent.unwrap();
+    assert_eq!(next_text(&mut out).await, "plain");
+    for refused in [refused, fenced.publish("out", "late").await] {
+        assert!(matches!(refused, Err(Error::LeadershipLost)), "{refused:?}");
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -167,3 +167,75 @@ async fn a_subscription_outlasts_a_reconnect() {
     within(SOON, client.publish("out", "again")).await.unwrap();
     assert_eq!(next_text(&mut out).await, "again");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_birth_follows_the_late_will_of_an_earlier_process() {
+    let broker = broker();
+    let (link, (_observer, mut out)) = (broker.link("a"), observe(broker.url()).await);
+    let will = LastWill::new("out", "gone", PublishOptions::default()).birth("here");
+    let [earlier, later] = [link.url(), broker.url()].map(|url| mqtt(url).messaging());
+    for client in [&earlier, &later] {
+        client.set_will(will.clone()).await.unwrap();
+        assert_eq!(next_text(&mut out).await, "here");
+    }
+    sleep(Duration::from_secs(1)).await;
+    link.stall();
+    link.reset();
+    assert_eq!(next_text(&mut out).await, "gone");
+    assert_eq!(next_text(&mut out).await, "here");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_stops_after_a_failure_publishes_its_will() {
+    for (has_failed, next) in [(false, "end"), (true, "gone")] {
+        let cluster = TestCluster::start(["a"]).await;
+        let (node, (observer, mut out)) = (cluster.node("a"), observe(cluster.url()).await);
+        let will = LastWill::new("out", "gone", PublishOptions::default());
+        node.messaging().set_will(will).await.unwrap();
+        let result = || has_failed.then_some(Error::Busy).map_or(Ok(()), Err);
+        assert_eq!(node.try_lead(async |_| result()).await.is_err(), has_failed);
+        node.shutdown().await.unwrap();
+        observer.publish("out", "end").await.unwrap();
+        assert_eq!(next_text(&mut out).await, next);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_full_queue_refuses_further_publishes_and_keeps_its_own() {
+    let cluster = TestCluster::start(["a"]).await;
+    let (node, payload) = (cluster.node("a"), vec![0; 1 << 20]);
+    let client = node.messaging();
+    cluster.cut_off("a");
+    let mut waiting = Box::pin(try_join_all(
+        (0..127).map(|_| client.publish("large", &payload)),
+    ));
+    assert!(futures_util::FutureExt::now_or_never(&mut waiting).is_none());
+    for _ in 0..2 {
+        let refused = client.publish("large", &payload).await.unwrap_err();
+        assert_eq!(refused.kind(), ErrorKind::Busy);
+    }
+    let lines = node.log_lines(0);
+    assert_eq!(
+        lines
+            .iter()
+            .filter(|it| it.message.contains("128 MiB"))
+            .count(),
+        1
+    );
+    cluster.reconnect("a");
+    within(SOON, waiting).await.unwrap();
+    client.publish("large", &payload).await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_long_topic_is_refused_in_few_words() {
+    let broker = broker();
+    let (client, long) = (mqtt(broker.url()).messaging(), "x".repeat(70_000));
+    let errors = [
+        client.publish(&long, "").await.err(),
+        client.subscribe(&long).await.err(),
+    ];
+    for error in errors.map(|it| it.unwrap().to_string()) {
+        assert!(error.len() < 200 && error.contains("65535"), "{error}");
+    }
+}
