@@ -44,48 +44,45 @@ fn another_leads(nodes: &[RaftNode]) -> bool {
 
 #[test]
 fn a_callback_ends_blocking_work_and_work_without_one_is_reported() {
-    let cluster = three(|node| node.stall_timeout(Duration::from_secs(3600)));
-    let [a, b, _] = &cluster.nodes;
-    let is_ok = || a.health().expect("it runs").is_node_ok;
-    let is_reported = || {
-        let lines = a.as_async().log_lines(0);
-        (lines.iter()).any(|it| it.level == "error" && it.message.contains("still runs"))
-    };
     for has_callback in [true, false] {
-        let ((stop, stopped), (begins, begun)) = (mpsc::channel(), mpsc::channel());
-        thread::scope(|scope| {
-            let (callback, mut runs) = (stop.clone(), 0);
-            scope.spawn(move || {
-                a.try_lead(|leadership| {
-                    runs += 1;
-                    if runs == 1 {
-                        let stop = callback.clone();
-                        if has_callback {
-                            leadership.on_stop(move || stop.send(()).expect("it waits"))?;
-                        }
-                        begins.send(()).expect("the test waits");
-                        stopped.recv().expect("a sender");
-                    }
-                    Ok::<_, Error>(())
-                })
-            });
-            begun.recv_timeout(SOON).expect("the work begins");
-            b.is_leader();
-            a.step_down(4 * SOON).expect("it runs");
-            assert!(another_leads(&cluster.nodes));
-            if !has_callback {
-                assert!(wait_for(SOON, is_reported));
-                assert!(!is_ok());
-                assert!(wait_for(SOON, || {
-                    let problems = b.health().expect("it runs").verdict.problems;
-                    problems.iter().any(|it| it.summary.contains("still runs"))
-                }));
-                stop.send(()).expect("it waits");
-            }
-            assert!(wait_for(SOON, is_ok));
-            a.step_down(Duration::ZERO).expect("it runs");
+        let cluster = three(|node| node.stall_timeout(Duration::from_secs(3600)));
+        let [a, b, _] = &cluster.nodes;
+        let is_ok = || a.health().expect("it runs").is_node_ok;
+        let is_reported = || {
+            let lines = a.as_async().log_lines(0);
+            (lines.iter()).any(|it| it.level == "error" && it.message.contains("still runs"))
+        };
+        let ((stop, stopped), (reports, steps)) = (mpsc::channel(), mpsc::channel());
+        let (node, callback) = (a.clone(), stop.clone());
+        let work = thread::spawn(move || {
+            node.try_lead(|leadership| {
+                let stop = callback.clone();
+                if has_callback {
+                    leadership.on_stop(move || stop.send(()).expect("it waits"))?;
+                }
+                reports.send("began").expect("the test waits");
+                stopped.recv().expect("a sender");
+                reports.send("ended").expect("the test waits");
+                Ok::<_, Error>(())
+            })
         });
+        assert_eq!(steps.recv_timeout(SOON), Ok("began"));
+        b.is_leader();
+        a.step_down(Duration::from_secs(3600)).expect("it runs");
+        assert!(another_leads(&cluster.nodes));
+        if !has_callback {
+            assert!(wait_for(SOON, is_reported) && !is_ok());
+            assert!(wait_for(SOON, || {
+                let problems = b.health().expect("it runs").verdict.problems;
+                problems.iter().any(|it| it.summary.contains("still runs"))
+            }));
+            stop.send(()).expect("it waits");
+        }
+        assert_eq!(steps.recv_timeout(SOON), Ok("ended"));
+        assert!(wait_for(SOON, is_ok));
         assert_eq!(is_reported(), !has_callback);
+        a.shutdown().expect("it stops");
+        work.join().expect("no panic").expect("no error");
     }
 }
 
