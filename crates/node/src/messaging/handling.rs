@@ -35,6 +35,11 @@ pub(super) async fn run<T, E: From<Error> + Display>(
     let (endpoint, topic) = (Arc::clone(&consumer.endpoint), consumer.own_topic.clone());
     rt::spawn(boxed(BrokerTraits::test_ids_ahead(endpoint, topic)));
     let mut inbox = Box::new(Inbox::new(&consumer));
+    tokio::select! {
+        biased;
+        _ = node.leadership() => {}
+        () = Box::pin(inbox.recorded.read_ahead(&consumer)) => {}
+    }
     while let Some(leadership) = unless_closed(node.leadership().await)?.map(Arc::new) {
         let handling = Box::pin(handle(
             &consumer,

@@ -51,7 +51,7 @@ const SUBSCRIBE_DELAY: Duration = Duration::from_secs(60);
 
 pub(super) struct Inbox<'a> {
     consumer: &'a Consumer,
-    recorded: RecordedFilters,
+    pub(super) recorded: RecordedFilters,
     losses: LossWatch<'a>,
     copies: Copies,
     /// How often the node itself had connected when the session was last opened. That grows if the broker restarts.

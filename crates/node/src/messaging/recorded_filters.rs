@@ -4,6 +4,7 @@ use replica::{Action, Transaction};
 use tokio::time::timeout;
 
 use super::consumer::Consumer;
+use super::filter;
 use super::{Output, copies};
 use crate::error::Result;
 use crate::state::kv::Kv;
@@ -12,6 +13,8 @@ use crate::state::kv::Kv;
 pub(super) struct RecordedFilters {
     /// The filters of the session, separated by NUL, or `None` if it is not known to exist.
     record: Option<String>,
+    /// The broker's copy from before this node first led, if it has a filter that ours replace.
+    early_copy: Option<String>,
     /// Whether the cluster had no record when the connection began.
     pub(super) was_missing: bool,
     /// Whether the cluster's key has to be written.
@@ -21,11 +24,23 @@ pub(super) struct RecordedFilters {
 }
 
 impl RecordedFilters {
+    /// Reads the broker's copy while the node waits for the lead. A new cluster has no record, and must know the former
+    /// filters before it subscribes to a wider one.
+    pub(super) async fn read_ahead(&mut self, consumer: &Consumer) {
+        let ours = &consumer.filters;
+        let is_replaced = |old: &str| {
+            !ours.iter().any(|it| it == old) && ours.iter().any(|it| filter::overlap(it, old))
+        };
+        let copy = consumer.swap_retained(consumer.topic(""), None).await;
+        self.early_copy = copy.filter(|it| !it.is_empty() && it.split('\0').any(is_replaced));
+    }
+
     /// Reads the record, and adds any new filters to it before they are subscribed. The next leader could not remove them
     /// otherwise, if this one fails.
     pub(super) async fn prepare(&mut self, consumer: &Consumer, kv: &Kv) -> Result<()> {
         self.load(consumer).await;
         self.was_missing = !self.exist();
+        self.record = self.record.take().or(self.early_copy.take());
         if self.was_missing && copies::has_overlap(&consumer.filters) {
             // Their identifiers depend on their recorded order.
             let copy = consumer.swap_retained(consumer.topic(""), None).await;
