@@ -55,7 +55,7 @@ pub(crate) struct Election {
     /// ignored.
     spent: Sessions,
     /// Campaigns in vain since a leader was last heard.
-    failed: u32,
+    pub(crate) failed: u32,
     /// The newest request refused only because the leader seemed alive.
     held: Option<Held>,
 }

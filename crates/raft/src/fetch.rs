@@ -264,6 +264,9 @@ impl Raft {
     // Asking.
 
     pub(crate) fn on_sources(&mut self, sources: Vec<NodeKey>) {
+        if sources.iter().any(|it| !self.fetching.sources.contains(it)) {
+            self.on_voter_returned();
+        }
         if sources != self.fetching.sources {
             if self.fetching.asked == self.following.leader {
                 self.fetching.asked = None;

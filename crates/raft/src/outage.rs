@@ -41,11 +41,10 @@ impl Raft {
         }
     }
 
-    /// This node has a session again. After a short outage, its leader is probably about to reconnect too.
+    /// This node has a session again. Its leader may be about to reconnect too, or may have stayed connected.
     pub(crate) fn on_reconnected(&mut self) {
         self.end_back_off();
-        let heard_at = self.following.last_heard_at;
-        if heard_at.is_some_and(|at| self.now < at + Settings::LONG_LEASE) {
+        if self.following.last_heard_at.is_some() {
             let earliest = self.now + self.options.reconnect_wait;
             self.election.campaign_at = self.election.campaign_at.max(earliest);
         }
@@ -57,6 +56,14 @@ impl Raft {
         let has_stepped_down = self.election.lost_quorum_in == Some(self.term());
         if has_stepped_down && self.rides_out_outages() && self.may_campaign() {
             self.campaign(true, None);
+        }
+    }
+
+    /// A voter is back. A leader that has stepped down for lack of voters asks at once, since it may go on without a wait.
+    pub(crate) fn on_voter_returned(&mut self) {
+        if self.election.lost_quorum_in == Some(self.term()) && self.rides_out_outages() {
+            self.election.failed = 0;
+            self.election.campaign_at = self.election.campaign_at.min(self.now + self.rank_delay());
         }
     }
 

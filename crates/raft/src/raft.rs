@@ -44,7 +44,7 @@ pub struct Options {
     /// leads to a pre-vote and not to a new term, because a broker that shuts down publishes the wills of all its clients.
     /// That is also so under [`Settings::LONG_LEASE`](crate::Settings::LONG_LEASE).
     pub rides_out_outages: bool,
-    /// How long a follower that is back from a short outage waits for its leader before it campaigns. Zero by default.
+    /// How long a follower that is back from an outage waits for its leader before it campaigns. Zero by default.
     pub reconnect_wait: Duration,
     /// How long a leader stays silent at most. Below half of `election_timeout`, so that one lost
     /// publish deposes no leader; a leader never exceeds two fifths of the lease either.
