@@ -243,3 +243,21 @@ async fn a_refused_key_is_not_blamed_for_later_ends() {
         path.cut();
     }
 }
+
+/// With MQTT 3.1.1, a broker cannot say that it drops a message.
+#[tokio::test]
+async fn a_prefix_with_a_dollar_that_the_broker_drops_is_named() {
+    require_mosquitto!();
+    let dir = testkit::temp_dir();
+    let broker = Broker::builder().acl("topic readwrite #\n").start();
+    let mqtt = mqtt(&broker.url()).version(raft_over_mqtt::Version::V311);
+    let node = RaftNode::elect(mqtt, "gw-1")
+        .expect("a name")
+        .prefix("$raft");
+    let node = node.data_dir(dir.path()).start().await.expect("it starts");
+    until(SOON, "the warning", || {
+        let lines = node.log_lines(0);
+        (lines.iter()).any(|it| it.message.contains("does not deliver $raft/default/#"))
+    })
+    .await;
+}

@@ -53,7 +53,7 @@ impl Replica {
             .into_iter();
         troubles
             .chain(self.backing.census().and_then(|it| it.trouble()))
-            .chain(self.cx.lobby.standing_trouble().cloned())
+            .chain((self.cx.lobby.standing_trouble().cloned()).or_else(|| self.unrouted_prefix()))
             .chain(self.duplicates.same_id_trouble())
             .chain(
                 self.split_brain

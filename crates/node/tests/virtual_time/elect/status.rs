@@ -26,8 +26,14 @@ async fn the_status_promises_the_last_node_only_without_keys() {
             last.put("door", "open").await.unwrap();
         }
         sleep(SOON).await;
-        let survival = last.health().await.unwrap().verdict.survival.unwrap();
-        assert_eq!(survival.at_once, if has_keys { 1 } else { 2 });
+        let mut facts = last.cluster_facts().await.unwrap();
+        facts.services = Some(Vec::new());
+        // Each simulated machine reaches the broker on its own loopback address.
+        for report in facts.nodes.iter_mut().flat_map(|it| &mut it.report) {
+            report.local_brokers = 0;
+        }
+        let survival = facts.verdict(0).survival.unwrap();
+        assert_eq!(survival.at_once, if has_keys { 1 } else { 2 }, "{survival}");
         cluster.kill("a");
         cluster.kill("b");
         assert_eq!(timeout(SOON, last.leadership()).await.is_err(), has_keys);

@@ -16,6 +16,7 @@ use raft::{Durable, Index, NodeKey, Raft, Time};
 use crate::context::Phase;
 use crate::interface::StopReason;
 use crate::replica::Replica;
+use crate::trouble::Trouble;
 
 /// The minimum time that a starting node waits for an answer from another node with its name.
 const PROBE_TIME: Duration = Duration::from_millis(100);
@@ -51,6 +52,8 @@ pub(crate) struct NameProbe {
     reprobing: Option<Time>,
     /// Set after a time without any broker. Until then, a process that probes for this name may have had it first.
     yields_until: Option<Time>,
+    /// When the oldest probe was sent that no other has come back after.
+    unheard_since: Option<Time>,
 }
 
 struct Probe {
@@ -120,6 +123,7 @@ impl Replica {
             sent_at: self.cx.now,
             heartbeat: self.split_brain.unconfirmed_heartbeat(),
         });
+        self.name_probe.unheard_since.get_or_insert(self.cx.now);
         self.name_probe.probed_at = self.cx.now;
         self.name_probe.probe_at =
             self.cx.now + MEASURE_INTERVAL.max(MEASURE_TIMEOUTS * self.cx.options.election_timeout);
@@ -239,8 +243,24 @@ impl Replica {
         })
     }
 
+    /// The trouble of a broker that drops a prefix with `$` without saying so.
+    pub(crate) fn unrouted_prefix(&self) -> Option<Trouble> {
+        let (since, root) = (
+            self.name_probe.unheard_since?,
+            self.cx.endpoint.topics.root(),
+        );
+        let is_unrouted = root.starts_with('$')
+            && self.cx.broker_round_trip.is_zero()
+            && self.cx.reaches_broker()
+            && self.cx.now.since(since) >= LONGEST_ROUND_TRIP;
+        is_unrouted.then(|| Trouble::Forbidden {
+            topic: format!("{root}/#"),
+        })
+    }
+
     /// Our own probe came back, so any other process of this name has it as well.
     pub(super) fn on_own_probe(&mut self) {
+        self.name_probe.unheard_since = None;
         if let Phase::Probing { since, until } = self.cx.phase
             && until == since + PROBE_GIVEN_UP
         {
