@@ -96,6 +96,8 @@ node.rs       stopped             stop
 node.rs       shutdown            stop
 leadership.rs token               token
 leadership.rs kv                  kv
+leadership.rs messaging           publish
+leadership.rs running             - tryLead declares its work with it
 leadership.rs is_held             isHeld
 leadership.rs remaining           - a time that a pause of the event loop makes wrong; the token does not go wrong
 leadership.rs is_stop_requested   signal

@@ -353,16 +353,6 @@ impl Options {
             let node = self.broker.to_string();
             return Err(OptionsError::NoBroker { node });
         }
-        let TlsFiles {
-            ca,
-            certificate,
-            key,
-        } = &self.tls;
-        for (name, path) in [("ca", ca), ("certificate", certificate), ("key", key)] {
-            if path.as_ref().is_some_and(|it| it.as_os_str().is_empty()) {
-                return Err(TlsError::Empty(name).into());
-            }
-        }
         if !self.broker.scheme().is_tls() && self.tls != TlsFiles::default() {
             return Err(OptionsError::TlsFilesWithoutTls {
                 broker: self.broker.clone(),

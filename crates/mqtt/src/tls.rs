@@ -194,6 +194,15 @@ pub(crate) fn client_config(
     files: &TlsFiles,
     alpn: Option<&str>,
 ) -> Result<Arc<ClientConfig>, TlsError> {
+    for (name, path) in [
+        ("ca", &files.ca),
+        ("certificate", &files.certificate),
+        ("key", &files.key),
+    ] {
+        if path.as_ref().is_some_and(|it| it.as_os_str().is_empty()) {
+            return Err(TlsError::Empty(name));
+        }
+    }
     let builder = ClientConfig::builder_with_provider(Arc::new(provider()))
         .with_safe_default_protocol_versions()
         .map_err(|source| TlsError::Unusable {

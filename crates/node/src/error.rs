@@ -261,7 +261,9 @@ pub enum Error {
     Messaging(#[from] crate::messaging::MessagingError),
     /// A write through [`Leadership::kv`](crate::Leadership::kv) came after the end of that leadership, and changed
     /// nothing. Or a message of [`Leadership::messaging`](crate::Leadership::messaging) was not acknowledged by then.
-    #[error("the write or publish was refused, because the leadership that it belongs to is over")]
+    #[error(
+        "the leadership is over, so a write is refused, and a message is not sent unless it was already on its way"
+    )]
     LeadershipLost,
 }
 

@@ -742,7 +742,7 @@ impl Trouble {
                 "Look for the cause in the program's log, and start that work again",
             ),
             Trouble::WorkOverdue => Problem::new(
-                "its work still runs although it has lost the lead, so two nodes may be working",
+                "its work still runs although it has lost the lead, and may overlap with the next leader's",
                 "Restart the program, and make its work return when it is told to stop: docs/porting.md",
             ),
             Trouble::HungDisk => Problem::new(
