@@ -121,6 +121,9 @@ pub struct NodeReport {
     /// Why it does not lead although its metric is better than the leader's.
     #[n(7)]
     pub passed_over: Option<Problem>,
+    /// Whether its program would work if it led; `None` if the program does not say.
+    #[n(8)]
+    pub can_work: Option<bool>,
 }
 
 /// A consumer, as the leader reports it.

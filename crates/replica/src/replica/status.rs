@@ -53,6 +53,7 @@ impl Replica {
         let report = crate::NodeReport {
             min_nodes: needs_no_voters.then(|| crate::backing::majority(replicas) as u8),
             passed_over: self.steering.passed_over(&self.cx),
+            can_work: self.steering.can_work(&self.cx),
             ..self.announcer.report(&self.cx, problems.collect())
         };
         NodeFacts {

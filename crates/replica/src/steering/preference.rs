@@ -227,6 +227,12 @@ impl Steering {
         })
     }
 
+    /// Whether the program would work if this node led, as far as it has said.
+    pub(crate) fn can_work(&self, cx: &Context) -> Option<bool> {
+        let has_said = matches!(self.interest(), Interest::Working | Interest::Idle);
+        has_said.then(|| can_work(cx.metric, self.interest()))
+    }
+
     /// Says why this node does not lead, if its program has set a better metric than the leader's.
     pub(crate) fn passed_over(&self, cx: &Context) -> Option<Problem> {
         let leader = cx.presence.get(cx.leader()?.as_str());

@@ -73,7 +73,7 @@ enum Obstacle {
     Path,
     /// The tiebreaker is not ready.
     Tiebreaker,
-    /// A service has no ready standby elsewhere, or does not work anyway.
+    /// A service, or a program's work, has no ready standby elsewhere, or does not work anyway.
     Service,
     /// A node is too old to report a fact, or has not finished its test.
     Unknown,
@@ -406,8 +406,15 @@ impl<'a> Site<'a> {
         };
         let is_old = |it: &&str| self.facts.node(it).is_some_and(|it| it.report.is_none());
         let is_unknown = gone.iter().chain(&rest).any(is_old);
+        let can_work = |node: &str| self.report(node).and_then(|it| it.can_work);
+        let nodes = self.facts.nodes.iter().map(|it| &*it.status.node);
+        let is_last_worker = gone.iter().any(|it| can_work(it) == Some(true))
+            && nodes
+                .filter(|it| !gone.contains(it))
+                .all(|it| can_work(it) == Some(false));
         let obstacles = [
             decision,
+            is_last_worker.then_some(Obstacle::Service),
             self.facts.services.is_none().then_some(Obstacle::Service),
             matches!(rest[..], [last] if has_no_broker(last)).then_some(Obstacle::Broker),
             is_unknown.then_some(Obstacle::Unknown),

@@ -425,3 +425,15 @@ fn a_site_that_works_as_it_was_set_up_is_ok_until_something_breaks() {
         assert_eq!(facts.verdict(0).level, Level::Degraded, "{facts:?}");
     }
 }
+
+#[test]
+fn the_only_node_that_can_work_is_needed() {
+    let survival = |of_c| {
+        let facts = site("a b c").reporting("a", |it| it.can_work = Some(true));
+        let facts = facts.reporting("b", |it| it.can_work = Some(false));
+        let facts = facts.reporting("c", |it| it.can_work = of_c);
+        facts.verdict(0).survival.unwrap()
+    };
+    assert_eq!(survival(Some(false)).needed, ["a"]);
+    assert!(survival(Some(true)).needed.is_empty() && survival(None).needed.is_empty());
+}
