@@ -26,7 +26,7 @@ type Released = oneshot::Sender<Result<(), Error>>;
 /// A claim that a task holds. Dropped, it is released soon.
 pub(crate) struct Claim {
     token: u64,
-    lost: watch::Receiver<bool>,
+    lost: watch::Sender<bool>,
     release: oneshot::Sender<Released>,
     holding: Weak<dyn Holding>,
     will_release: Arc<AtomicBool>,
@@ -139,11 +139,11 @@ impl Claim {
         token: u64,
         holding: Weak<dyn Holding>,
     ) -> (Claim, watch::Sender<bool>, oneshot::Receiver<Released>) {
-        let (is_lost, lost) = watch::channel(false);
+        let is_lost = watch::Sender::new(false);
         let (release, released) = oneshot::channel();
         let claim = Claim {
             token,
-            lost,
+            lost: is_lost.clone(),
             release,
             holding,
             will_release: Arc::default(),
@@ -185,7 +185,12 @@ impl Claim {
 
     /// Tells when it is lost or given back.
     pub(crate) fn lost(&self) -> watch::Receiver<bool> {
-        self.lost.clone()
+        self.lost.subscribe()
+    }
+
+    /// Tells its work to stop. It is held until it is released.
+    pub(crate) fn interrupt(&self) {
+        self.lost.send_replace(true);
     }
 
     pub(crate) async fn release(self) -> Result<(), Error> {

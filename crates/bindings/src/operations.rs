@@ -308,6 +308,12 @@ async fn perform(
             }
             Answer::Nothing
         }
+        Operation::Interrupt => {
+            if let Some(Handle::Claim(claim)) = handles.get(on) {
+                lock(&claim).iter().for_each(Claim::interrupt);
+            }
+            Answer::Nothing
+        }
         Operation::Lost => {
             if let Some(Handle::Claim(claim)) = handles.get(on) {
                 let lost = lock(&claim).as_ref().map(Claim::lost);

@@ -146,6 +146,8 @@ pub(crate) enum Operation {
     TakeOver,
     /// Promises that a claim will be released. A candidate that has to give way then keeps it until that release.
     WillRelease,
+    /// Tells the work under a claim to stop, because the program is ending.
+    Interrupt,
     /// Waits until a claim is lost.
     Lost,
     Release,

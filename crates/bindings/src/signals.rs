@@ -70,6 +70,11 @@ pub fn handled(signal: i32) {
     HANDLED.fetch_or(bit(signal), Ordering::SeqCst);
 }
 
+/// The package's handler runs, and waits for the program's work before it ends the process.
+pub fn deferred() {
+    DELIVERIES.fetch_add(1, Ordering::SeqCst);
+}
+
 /// Whether the program has a handler of its own for this signal, which then is the program's to act on.
 pub fn set_owned(signal: i32, is_owned: bool) {
     match is_owned {

@@ -10,4 +10,6 @@ pub fn handled(_signal: i32) {}
 
 pub fn set_owned(_signal: i32, _is_owned: bool) {}
 
+pub fn deferred() {}
+
 pub fn forked() {}

@@ -170,3 +170,40 @@ def test_wrong_arguments_are_named(client, own_broker, tmp_path, python):
     until("the other node", lambda: "runs" in holder.lines)
     with pytest.raises(RaftError, match=f"pid {holder.pid}"):
         RaftNode.elect(own_broker.url, "gw-1", data_dir=tmp_path / "data")
+
+
+STOPPING = {
+    "sync": """
+from raft_over_mqtt.sync import RaftNode
+def work(lead):
+    lead.on_stop(lambda: print("stopped", node.is_leader(), flush=True))
+    print("works", flush=True)
+    threading.Event().wait()
+node = RaftNode.elect(sys.argv[1], "gw-1")
+node.try_lead(work)
+""",
+    "async": """
+from raft_over_mqtt import RaftNode
+async def main():
+    async def work(lead):
+        try:
+            print("works", flush=True)
+            await asyncio.Future()
+        finally:
+            print("stopped", node.is_leader(), flush=True)
+    async with RaftNode.elect(sys.argv[1], "gw-1") as node:
+        await node.try_lead(work)
+asyncio.run(main())
+""",
+}
+
+
+@pytest.mark.parametrize("form", STOPPING)
+def test_sigterm_stops_the_work_before_it_hands_over(form, own_broker, python):
+    text = STOPPING[form].replace('"gw-1")', '"gw-1", election_timeout=5)')
+    program = python("import asyncio, sys, threading" + text, own_broker.url)
+    until("the work", lambda: "works" in program.lines, 60)
+    program.terminate()
+    assert program.wait(20) == -signal.SIGTERM
+    until("the clean-up", lambda: "stopped True" in program.lines)
+    assert program.lines.count("works") == 1

@@ -208,9 +208,9 @@ class RaftNode(State):
     - Locks and named elections: `try_lock`, `campaign`, `candidate`, `elected`.
     - The cluster: `status`, `nodes`, `health`, `wait_for_leader`, `members`, `take_over`, `request`.
 
-    Ctrl-C, `SIGTERM`, `SIGHUP` and `sys.exit()` hand over the lead, locks and elections. `SIGTERM` ends even a hung
-    program after a second, unless a consumer's handler is running. If you handle a signal yourself, nodes and clients
-    work until you exit. Do so, and call :meth:`stop`, if your work has to clean up after `SIGTERM`.
+    Ctrl-C, `SIGTERM`, `SIGHUP` and `sys.exit()` hand over the lead, locks and elections. `SIGTERM` first gives the work
+    2 s to stop, and a consumer's handler 10 s to finish. It ends even a hung program. If you handle a signal yourself,
+    nodes and clients work until you exit. Do so, and call :meth:`stop`, if your work needs longer to clean up.
 
     After a `fork`, the child must start its own node or client. Using the parent's raises a `RuntimeError`.
 

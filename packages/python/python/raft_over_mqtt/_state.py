@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from ._arguments import check_callable, json_of, milliseconds
 from ._bridge import Asked, Bridge, hiding_nothing
+from ._handlers import handlers
 from ._kv import Data, Entry, FencedKv, Kv, Prefix, _range
 from ._log import log_line
 from ._message import Message, Properties, native_keywords, reply_to
@@ -127,6 +128,10 @@ class Claim:
         """Reports work that has failed: a candidate that keeps failing gets no failback."""
         if is_failure(error):
             self._way.engine.crashed(self._handle)
+
+    def _interrupt(self) -> None:
+        """Tell its work to stop. This can be called on any thread."""
+        self._way.engine.ask({"op": "interrupt", "on": self._handle})
 
     def _leave(self) -> None:
         """Releases it and does not wait for that."""
@@ -564,11 +569,13 @@ async def while_held(
     task = asyncio.current_task()
     assert task is not None
     while True:
+        await handlers.unless_ending()
         block, failure = claiming(), None
         try:
             async with block as claim:
                 try:
-                    result = await work(claim)
+                    with handlers.working(claim._interrupt):
+                        result = await work(claim)
                 except Exception as error:
                     failure = error
                     if isinstance(error, LeaseEnded):

@@ -31,6 +31,7 @@ from . import _kv, _messaging, _node, _state
 from ._arguments import check_plain_function, with_options_of
 from ._bridge import hand_over_at_end, hiding_nothing
 from ._deprecation import deprecated
+from ._handlers import handlers
 from ._health import Health
 from ._kv import Data, Entries, Entry, Prefix, Transacted, Written
 from ._message import ConsumeOptions, Message, Properties
@@ -247,10 +248,15 @@ def _while_held(claiming: Callable[[], Claim], work: Callable[[Claim], T], forgi
     """Run work while a claim is held, until it ends by itself. After a loss, a `forgiven` error is only logged."""
     check_plain_function(work, "work")
     while True:
+        _wait(handlers.unless_ending())
         claim = claiming()
         claim._claim._will_release()
         try:
-            done = work(claim)
+            with handlers.working(claim._claim._interrupt):
+                try:
+                    done = work(claim)
+                finally:
+                    claim._finish_stopping()
             if not claim._claim._repeats(None, was_interrupted=not claim.is_held):
                 return done
         except Exception as error:
