@@ -141,7 +141,7 @@ fn wait_for_safety(plan: &Plan, event: Event, lease: u64) -> Option<u64> {
         let knows_past = remembers && failover_times(plan).all(|it| gap <= longest_lease_with(it));
         // That wait begins when the leader's lease has ended.
         let keys = if plan.has_keys() && plan.options.ephemeral && !remembers {
-            let lease_left = u64::from(!hits_leader) * lease;
+            let lease_left = u64::from(!hits_leader && plan.consumer().is_some()) * lease;
             EPHEMERAL_WAIT + bridged.max(lease_left)
         } else {
             0
