@@ -41,12 +41,16 @@ test('the ported program of the manual stops after a freeze', async (t) => {
   await nextReading(copies.filter((copy) => copy !== old));
   old.child.kill('SIGCONT');
   let alone = 0;
-  await until('one copy works', async () => {
-    const [printer, topic] = await nextReading(copies);
-    await nextReading([printer]);
-    alone = copies.every((copy) => copy.texts.includes(topic)) ? 0 : alone + 1;
-    return alone === 20;
-  }, 40_000);
+  await until(
+    'one copy works',
+    async () => {
+      const [printer, topic] = await nextReading(copies);
+      await nextReading([printer]);
+      alone = copies.every((copy) => copy.texts.includes(topic)) ? 0 : alone + 1;
+      return alone === 20;
+    },
+    40_000,
+  );
 });
 
 test('work that ignores its signal is reported, and cannot publish as the leader', async (t) => {

@@ -33,7 +33,9 @@ def python(tmp_path):
             start_new_session=True,
         )
         process.lines = []
-        threading.Thread(target=lambda: [process.lines.append(it.strip()) for it in process.stdout], daemon=True).start()
+        threading.Thread(
+            target=lambda: [process.lines.append(it.strip()) for it in process.stdout], daemon=True
+        ).start()
         started.append(process)
         return process
 

@@ -26,6 +26,9 @@ _BEAT = 0.25
 # Requests that are carried out although their caller was cancelled: else a lock or a node would be left behind.
 _ENDING = ("release", "stop")
 
+# The data of a transaction is nested deepest: request, transaction, list, action.
+_MAX_DEPTH = 4
+
 _ENDED = "the program ends, and its nodes and clients have ended"
 
 _bridges: weakref.WeakKeyDictionary[asyncio.AbstractEventLoop, Bridge] = weakref.WeakKeyDictionary()
@@ -139,7 +142,7 @@ class Bridge:
             elif loop is not self._loop() and not self.is_forked:
                 _fail(answer, Closed("this node, client or lock belongs to another event loop"))
             else:
-                number = self.engine.ask({"op": op, **{name: _plain(it) for name, it in request.items()}})
+                number = self.engine.ask(_plain({"op": op, **request}))
                 self._waiting[number] = answer
         except ValueError as error:
             _fail(answer, OptionError(f"{op}: {_spelled(str(error))}"))
@@ -188,8 +191,12 @@ class Bridge:
         self.has_ended = True
 
 
-def _plain(value: object) -> object:
-    """Copy a buffer into the `bytes` that the native part takes."""
+def _plain(value: object, depth: int = 0) -> Any:
+    """Copy each buffer into the `bytes` that the native part takes."""
+    if depth < _MAX_DEPTH and isinstance(value, dict):
+        return {name: _plain(it, depth + 1) for name, it in value.items()}
+    if depth < _MAX_DEPTH and isinstance(value, list):
+        return [_plain(it, depth + 1) for it in value]
     return bytes(value) if isinstance(value, bytearray | memoryview) else value
 
 

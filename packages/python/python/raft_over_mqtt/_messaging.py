@@ -115,9 +115,7 @@ class Output:
 
         return self._calls.expect(send())
 
-    def reply(
-        self, request: Message, payload: Data, **properties: Unpack[Properties]
-    ) -> Coroutine[Any, Any, None]:
+    def reply(self, request: Message, payload: Data, **properties: Unpack[Properties]) -> Coroutine[Any, Any, None]:
         """Publish on the response topic of `request`, with its correlation data."""
         topic, properties = reply_to(request, properties)
         return self.publish(topic, payload, **properties)

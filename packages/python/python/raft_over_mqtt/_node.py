@@ -15,6 +15,7 @@ from ._arguments import check_callable, milliseconds, with_options_of
 from ._bridge import bridge, directories, hand_over_at_end, hiding_nothing
 from ._deprecation import deprecated
 from ._health import Health, health_of
+from ._kv import Data
 from ._message import ConsumeOptions, Message, native_keywords
 from ._messaging import Consumer, Output
 from ._state import Claim, Claiming, State, is_failure, is_stray_cancellation, while_held
@@ -614,7 +615,7 @@ class RaftNode(State):
 
     # Keys
 
-    async def get_stale(self, key: str | bytes) -> bytes | None:
+    async def get_stale(self, key: Data) -> bytes | None:
         """Read a key as it stands on this node: at once, and perhaps behind."""
         value: bytes | None = await self._ask("getStale", key=key)
         return value
