@@ -60,7 +60,12 @@ impl Raft {
     }
 
     /// A voter is back. A leader that has stepped down for lack of voters asks at once, since it may go on without a wait.
+    ///
+    /// A leader with rare heartbeats sends one now. Voters that have restarted together would otherwise depose it.
     pub(crate) fn on_voter_returned(&mut self) {
+        if self.leads() && self.heartbeat_interval() >= crate::Options::RARE_HEARTBEATS {
+            self.broadcast_round();
+        }
         if self.election.lost_quorum_in == Some(self.term()) && self.rides_out_outages() {
             self.election.failed = 0;
             self.election.campaign_at = self.election.campaign_at.min(self.now + self.rank_delay());
