@@ -280,6 +280,8 @@ messaging/client.rs   publish         publish
 messaging/client.rs   publish_with    retain
 messaging/client.rs   publish_with_properties responseTopic
 messaging/client.rs   reply           reply
+messaging/client.rs   publish_bytes   publish
+messaging/client.rs   report_failure  - an exit with an error calls it
 messaging/client.rs   set_will        setWill
 messaging/client.rs   subscribe       subscribe
 messaging/client.rs   subscribe_with  qos

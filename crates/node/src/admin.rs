@@ -26,8 +26,8 @@ pub use raft::{AgreedSettings, Index, LeaseSource, Settings, Term};
 #[doc(inline)]
 pub use replica::{
     Change, LeaseChoice, Member, MemberOperation, Members, NodeFacts, NodeReport, NodeStatus,
-    PairStatus, Path as NodePath, Paths as NodePaths, Problem, SavedMeta, SavedSnapshot, Sizes,
-    Tiebreaker,
+    PairStatus, Path as NodePath, Paths as NodePaths, Problem, Prospects, SavedMeta, SavedSnapshot,
+    Sizes, Tiebreaker,
 };
 
 pub use crate::files::archive::{

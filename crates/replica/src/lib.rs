@@ -108,9 +108,9 @@ pub use protocol::wire::local;
 pub use protocol::wire::{
     Answer, Change, ConsumerStatus, Excess, Export, Formation, GatherHint, Gatherings, Holds,
     LeaseChoice, MAX_KEY, MAX_TRANSACTION, MAX_VALUE, Member, MemberOperation, Members, NodeFacts,
-    NodeReport, NodeStatus, Operation, Origin, PairStatus, Path, Paths, Problem, Reading, Reply,
-    Request, RequestError, Save, SavedMeta, Tiebreaker, Transfer, Value, Write, Written, full,
-    key_fits, value_fits,
+    NodeReport, NodeStatus, Operation, Origin, PairStatus, Path, Paths, Problem, Prospects,
+    Reading, Reply, Request, RequestError, Save, SavedMeta, Tiebreaker, Transfer, Value, Write,
+    Written, full, key_fits, value_fits,
 };
 pub use replica::{Replica, Sizes};
 pub use server::RecordLease;

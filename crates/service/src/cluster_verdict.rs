@@ -14,7 +14,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use replica::{ConsumerStatus, NodeFacts, NodeStatus, Problem, Replica};
+use replica::{ConsumerStatus, NodeFacts, NodeStatus, Problem, Prospects, Replica};
 
 use crate::status::ServiceStatus;
 use survival::Site;
@@ -34,6 +34,8 @@ pub struct ClusterFacts {
     pub services: Option<Vec<ServiceStatus>>,
     /// The consumers, as the leader reports them. A leader from before version 0.5 reports none.
     pub consumers: Vec<ConsumerStatus>,
+    /// Under which conditions each node would lead and work. Earlier releases do not say.
+    pub prospects: BTreeMap<String, Prospects>,
     /// The nodes that wait for the first start, each with the voters that it waits for.
     pub not_formed: BTreeMap<String, Vec<String>>,
     /// The nodes that are online with another cluster key.
@@ -167,6 +169,7 @@ impl ClusterFacts {
         ClusterFacts {
             nodes: node.polled_nodes(),
             consumers: node.polled_consumers(),
+            prospects: node.polled_prospects().collect(),
             leader: node.leader().map(|leader| leader.to_string()),
             not_formed: waits.into_iter().collect(),
             other_key: node.members_with_other_key(),
@@ -333,8 +336,8 @@ impl ClusterFacts {
 
     /// Why a node with a better metric than the leader's does not lead.
     fn passed_over(&self) -> Option<Problem> {
-        let mut reports = self.nodes.iter().flat_map(|node| &node.report);
-        reports.find_map(|report| report.passed_over.clone())
+        let mut names = self.nodes.iter().map(|node| &node.status.node);
+        names.find_map(|name| self.prospects.get(name)?.passed_over.clone())
     }
 
     fn consumer_problems(&self) -> impl Iterator<Item = &Problem> {

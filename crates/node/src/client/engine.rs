@@ -44,6 +44,8 @@ pub(super) struct Contact {
     pub(super) not_formed: BTreeMap<String, Vec<String>>,
     /// The last answer of each node to a status request.
     pub(super) nodes: BTreeMap<String, replica::NodeFacts>,
+    /// The prospects in those answers.
+    pub(super) prospects: BTreeMap<String, replica::Prospects>,
     /// The consumers in those answers.
     pub(super) consumers: BTreeMap<String, Vec<replica::ConsumerStatus>>,
 }
@@ -278,7 +280,7 @@ impl Engine {
                     .send_modify(|contact| drop(contact.not_formed.insert(node, missing)));
                 true
             }
-            ClientEvent::Facts(facts, consumers) => {
+            ClientEvent::Facts(facts, consumers, prospects) => {
                 // Nothing waits for these: the status that follows wakes the caller.
                 self.contact.send_if_modified(|contact| {
                     contact
@@ -287,6 +289,9 @@ impl Engine {
                     contact
                         .consumers
                         .insert(facts.status.node.clone(), consumers.clone());
+                    contact
+                        .prospects
+                        .insert(facts.status.node.clone(), (**prospects).clone());
                     false
                 });
                 true

@@ -250,6 +250,7 @@ impl Client {
             .as_ref()
             .and_then(|it| contact.consumers.get(it));
         facts.consumers = consumers.cloned().unwrap_or_default();
+        facts.prospects.clone_from(&contact.prospects);
         facts.not_formed.clone_from(&contact.not_formed);
         facts
     }

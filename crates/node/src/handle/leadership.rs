@@ -185,7 +185,7 @@ pub(crate) struct Tenure(Arc<Shared>, WriteFence);
 
 impl Tenure {
     fn lease(&self) -> Option<Lease> {
-        let lease = self.0.current_leases().any()?;
+        let lease = self.0.current_leases().exclusive?;
         (lease.epoch == self.1.epoch && !self.1.is_closed() && clock::now() < lease.until)
             .then_some(lease)
     }

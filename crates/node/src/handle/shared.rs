@@ -57,19 +57,14 @@ pub(crate) struct Shared {
     changed: Mutex<Changed>,
 }
 
-/// The node's right to act as the only leader. At most one of the two is set.
+/// The node's right to act as the only leader. At most one of the first two is set.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Leases {
     pub(crate) leading: Option<Lease>,
     /// During a hand-over or shutdown: running work may finish, but none may begin.
     pub(crate) finishing: Option<Lease>,
-}
-
-impl Leases {
-    /// The lease under which running work may continue.
-    pub(crate) fn any(self) -> Option<Lease> {
-        self.leading.or(self.finishing)
-    }
+    /// The lease that keeps a successor from starting, even once all work has been told to stop.
+    pub(crate) exclusive: Option<Lease>,
 }
 
 /// Whether the brokers allow the node's user more than one session.

@@ -12,6 +12,7 @@ use tokio::sync::watch;
 use super::backlog::Backlog;
 use super::connection::{Closing, Connection};
 use super::message::{check_characters, check_topic};
+use super::will::Registered;
 use super::{Endpoint, LastWill, Message, Properties, PublishOptions, Subscription, filter};
 use crate::brokers::connection::Mqtt;
 use crate::error::{Error, Result};
@@ -43,7 +44,7 @@ struct Pool {
     main: Option<Arc<Connection>>,
     extra: Vec<Weak<Connection>>,
     /// Dropping this withdraws the Last Will.
-    will: Option<watch::Sender<()>>,
+    will: Option<Registered>,
 }
 
 impl Mqtt {
@@ -141,6 +142,9 @@ impl Messaging {
         }
         let size = topic.len() + payload.len() + properties.size();
         let _room = self.0.backlog.reserve(size, &self.0.endpoint.log)?;
+        if let Some(will) = &lock(&self.0.pool).will {
+            will.on_publish(topic, &payload);
+        }
         let call = Call {
             kind: Kind::Publish,
             topic: topic.to_owned(),

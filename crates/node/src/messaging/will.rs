@@ -21,6 +21,17 @@ pub struct LastWill {
     birth: Option<Bytes>,
 }
 
+/// A will that is kept until this is dropped, and whether the program itself has last published its payload.
+pub(super) struct Registered(Will, watch::Sender<bool>);
+
+impl Registered {
+    pub(super) fn on_publish(&self, topic: &str, payload: &Bytes) {
+        if topic == self.0.topic {
+            self.1.send_replace(*payload == self.0.payload);
+        }
+    }
+}
+
 impl LastWill {
     /// Creates a will. Its payload can have 65,535 bytes.
     pub fn new(
@@ -78,7 +89,7 @@ impl LastWill {
         self,
         endpoint: &Endpoint,
         mut closing: watch::Receiver<Option<Closing>>,
-    ) -> Result<watch::Sender<()>> {
+    ) -> Result<Registered> {
         check_topic(&self.will.topic)?;
         let (size, max) = (self.will.payload.len(), u16::MAX.into());
         if size > max {
@@ -93,12 +104,16 @@ impl LastWill {
             _ = closing.wait_for(Option::is_some) => return Err(Error::Closed),
             connected = self.first_connect(&publisher, &mut events) => connected?,
         }
-        let (keeper, is_kept) = watch::channel(());
+        let ((keeper, is_intended), will) = (watch::channel(false), self.will.clone());
         let has_failed = Arc::clone(&endpoint.has_failed);
-        rt::spawn(boxed(
-            self.keep(publisher, events, is_kept, closing, has_failed),
-        ));
-        Ok(keeper)
+        rt::spawn(boxed(self.keep(
+            publisher,
+            events,
+            is_intended,
+            closing,
+            has_failed,
+        )));
+        Ok(Registered(will, keeper))
     }
 
     async fn first_connect(&self, publisher: &Publisher, events: &mut Events) -> Result<()> {
@@ -129,7 +144,7 @@ impl LastWill {
         self,
         publisher: Publisher,
         mut events: Events,
-        mut is_kept: watch::Receiver<()>,
+        mut is_intended: watch::Receiver<bool>,
         mut closing: watch::Receiver<Option<Closing>>,
         has_failed: Arc<AtomicBool>,
     ) {
@@ -145,10 +160,14 @@ impl LastWill {
             tokio::select! {
                 biased;
                 _ = closing.changed() => break,
-                _ = is_kept.changed() => return publisher.disconnect().await,
+                changed = is_intended.changed() => if changed.is_err() {
+                    return publisher.disconnect().await;
+                },
                 Some(event) = events.next() => match event {
                     Event::Connected { .. } => self.publish_birth(&publisher),
-                    Event::Message(it) if it.payload == self.will.payload => self.publish_birth(&publisher),
+                    Event::Message(it) if it.payload == self.will.payload && !*is_intended.borrow() => {
+                        self.publish_birth(&publisher);
+                    }
                     _ => {}
                 },
             }

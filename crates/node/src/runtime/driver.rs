@@ -271,12 +271,15 @@ impl Driver {
 
     fn leases(&self) -> Leases {
         let (leading, finishing) = (self.replica.lease(), self.replica.finishing_lease());
-        match self.state.finish_by {
-            None => Leases { leading, finishing },
-            Some(_) => Leases {
-                leading: None,
-                finishing: leading.or(finishing).filter(|_| !self.state.stopping),
-            },
+        let exclusive = leading.or(finishing);
+        let (leading, finishing) = match self.state.finish_by {
+            None => (leading, finishing),
+            Some(_) => (None, exclusive.filter(|_| !self.state.stopping)),
+        };
+        Leases {
+            leading,
+            finishing,
+            exclusive,
         }
     }
 
@@ -322,7 +325,7 @@ impl Driver {
     /// Passes on a change in the program's fitness to lead.
     fn follow_work(&mut self) {
         let (mut work, now) = (self.shared.work(), clock::now());
-        work.follow_lease(self.shared.current_leases().any(), now);
+        work.follow_lease(self.shared.current_leases().exclusive, now);
         let (availability, interest) = (work.availability(now), work.history.interest(now));
         let summary = work.summary(now);
         drop(work);

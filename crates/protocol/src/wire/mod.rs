@@ -47,7 +47,9 @@ pub use request::{Stale, StaleRead};
 pub use request_error::{RequestError, full};
 pub use snapshot::{Chunk, ChunkRequest, SaveRequest};
 pub use snapshot::{Export, Save, SavedMeta};
-pub use status::{ConsumerStatus, NodeFacts, NodeReport, NodeStatus, Path, Paths, Problem};
+pub use status::{
+    ConsumerStatus, NodeFacts, NodeReport, NodeStatus, Path, Paths, Problem, Prospects,
+};
 pub use status::{RollAnswer, RollCall};
 pub use version::{payload_version, snapshot_version};
 pub use watch::{WatchReply, WatchRequest};
@@ -90,6 +92,7 @@ pub enum Body {
         #[n(2)] Option<Vec<String>>,
         #[n(3)] Option<Box<NodeReport>>,
         #[n(4)] Option<Vec<ConsumerStatus>>,
+        #[n(5)] Option<Box<Prospects>>,
     ),
     /// "What does your own copy say of this key?"
     #[n(9)]

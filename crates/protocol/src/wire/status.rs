@@ -115,14 +115,20 @@ pub struct NodeReport {
     /// The result of its test of the paths; `None` while the test is running.
     #[n(5)]
     pub paths: Option<Paths>,
+}
+
+/// Under which conditions a node would lead and work.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
+#[non_exhaustive]
+pub struct Prospects {
     /// How many nodes can elect a leader without the other voters, as those of `elect` can while they store no keys.
-    #[n(6)]
+    #[n(0)]
     pub min_nodes: Option<u8>,
     /// Why it does not lead although its metric is better than the leader's.
-    #[n(7)]
+    #[n(1)]
     pub passed_over: Option<Problem>,
     /// Whether its program would work if it led; `None` if the program does not say.
-    #[n(8)]
+    #[n(2)]
     pub can_work: Option<bool>,
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use litemap::LiteMap;
 use protocol::name::Name;
-use protocol::wire::{Body, ConsumerStatus, NodeFacts, Paths};
+use protocol::wire::{Body, ConsumerStatus, NodeFacts, Paths, Prospects};
 use raft::Time;
 
 use crate::announcer::Announcer;
@@ -28,7 +28,7 @@ pub(super) struct Poll {
     /// When the present poll began, and when it asks next.
     running: Option<(Time, Time)>,
     ended_at: Option<Time>,
-    answers: LiteMap<Name, (Time, NodeFacts)>,
+    answers: LiteMap<Name, (Time, NodeFacts, Prospects)>,
     /// This node's own paths at the end of the last poll.
     own_paths: Option<Paths>,
     /// The last node that has answered as the leader, and its consumers.
@@ -62,10 +62,15 @@ impl Announcer {
         let online = online_names(cx, roll_call);
         let answers = self.poll.answers.iter();
         let answers = answers.filter(|(node, _)| online.contains(*node));
-        let mut nodes: Vec<NodeFacts> = answers.map(|(_, (_, facts))| facts.clone()).collect();
+        let mut nodes: Vec<NodeFacts> = answers.map(|(_, (_, facts, _))| facts.clone()).collect();
         nodes.push(own);
         nodes.sort_by(|a, b| a.status.node.cmp(&b.status.node));
         nodes
+    }
+
+    pub(crate) fn polled_prospects(&self) -> impl Iterator<Item = (String, Prospects)> {
+        let answers = self.poll.answers.iter();
+        answers.map(|(node, (.., prospects))| (node.to_string(), prospects.clone()))
     }
 
     /// The consumers, as the leader has last reported them.
@@ -82,6 +87,7 @@ impl Announcer {
         from: Name,
         facts: NodeFacts,
         consumers: Vec<ConsumerStatus>,
+        prospects: Prospects,
     ) {
         // Roll calls bring statuses too.
         let is_wanted = self.poll.running.is_some() || self.poll.ended_at.is_some();
@@ -91,7 +97,7 @@ impl Announcer {
             if facts.status.leader.as_deref() == Some(from.as_str()) {
                 self.poll.consumers = Some((from.clone(), consumers));
             }
-            self.poll.answers.insert(from, (cx.now, facts));
+            self.poll.answers.insert(from, (cx.now, facts, prospects));
         }
     }
 
@@ -106,7 +112,7 @@ impl Announcer {
         };
         let is_done = |member: &str| {
             let mut answers = self.poll.answers.values();
-            answers.any(|(at, NodeFacts { status, report, .. })| {
+            answers.any(|(at, NodeFacts { status, report, .. }, _)| {
                 let is_tested = report.as_ref().is_none_or(|it| it.paths.is_some());
                 status.node == member && *at >= began && is_tested
             })
@@ -134,7 +140,7 @@ impl Announcer {
         let online = online_names(cx, roll_call);
         let mut answers = std::mem::take(&mut self.poll.answers);
         // A poll does not wait for nodes that are no members, so their answers may be one poll old.
-        answers.retain(|node, (at, facts)| {
+        answers.retain(|node, (at, facts, _)| {
             online.contains(node) && (*at >= began || !cx.is_member(facts.status.key))
         });
         self.poll = Poll {

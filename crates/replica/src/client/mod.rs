@@ -165,7 +165,11 @@ pub enum ClientEvent {
     /// A node said how it is.
     Status(NodeStatus),
     /// A node's whole answer. [`ClientEvent::Status`] follows.
-    Facts(Box<NodeFacts>, Vec<crate::ConsumerStatus>),
+    Facts(
+        Box<NodeFacts>,
+        Vec<crate::ConsumerStatus>,
+        Box<crate::Prospects>,
+    ),
     /// A node said what its own copy says of a key; it may be behind.
     Stale {
         /// Which node.
@@ -487,7 +491,7 @@ impl Client {
         } = incoming;
         match (body, lobby) {
             (Body::Hello(hello), true) => self.on_hello(from, hello),
-            (Body::Status(status, pair, direct_peers, report, consumers), _) => {
+            (Body::Status(status, pair, direct_peers, report, consumers, prospects), _) => {
                 if status.node == from.as_str() {
                     self.event(ClientEvent::Facts(
                         Box::new(NodeFacts {
@@ -497,6 +501,7 @@ impl Client {
                             report: report.map(|report| *report),
                         }),
                         consumers.unwrap_or_default(),
+                        prospects.unwrap_or_default(),
                     ));
                 }
                 self.on_status(from, status);

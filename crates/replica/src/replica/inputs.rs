@@ -450,7 +450,7 @@ impl Replica {
             }
             (Body::StatusRequest, _) => self.answer_status_request(&from, lobby),
             (Body::StaleRead(read), _) => self.answer_stale_read(&from, read, lobby),
-            (Body::Status(status, pair, direct_peers, report, consumers), _) => {
+            (Body::Status(status, pair, direct_peers, report, consumers, prospects), _) => {
                 if status.is_leader && !lobby {
                     self.split_brain.on_exclusive_leader(key, self.cx.now);
                 }
@@ -460,8 +460,10 @@ impl Replica {
                     direct_peers,
                     report: report.map(|report| *report),
                 };
+                let (consumers, prospects) =
+                    (consumers.unwrap_or_default(), prospects.unwrap_or_default());
                 self.announcer
-                    .on_polled(&self.cx, from, facts, consumers.unwrap_or_default());
+                    .on_polled(&self.cx, from, facts, consumers, *prospects);
             }
             (Body::Stale(_), _) => {}
             _ if self.cx.phase != Phase::Running => {}
@@ -541,7 +543,15 @@ impl Replica {
             .leader
             .take_if(|_| self.split_brain.senior().is_some());
         let consumers = Some(self.consumers()).filter(|it| !it.is_empty());
-        let answer = Body::Status(status, pair, direct_peers, report.map(Box::new), consumers);
+        let prospects = Some(Box::new(self.prospects())).filter(|it| *it != Box::default());
+        let answer = Body::Status(
+            status,
+            pair,
+            direct_peers,
+            report.map(Box::new),
+            consumers,
+            prospects,
+        );
         self.answer_where_asked(from, lobby, &answer);
     }
 

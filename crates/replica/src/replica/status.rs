@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use protocol::wire::{ConsumerStatus, NodeFacts, NodeStatus, Problem};
+use protocol::wire::{ConsumerStatus, NodeFacts, NodeStatus, Problem, Prospects};
 use raft::Term;
 
 use crate::presence::{ActiveNode, Condition};
@@ -48,20 +48,28 @@ impl Replica {
             .iter()
             .map(Trouble::problem)
             .chain(self.steering.missing_vote(&self.cx, self.steering_facts()));
-        let replicas = self.backing.census().map_or(1, |it| it.replicas);
-        let needs_no_voters = self.cx.mode.is_elect() && !self.situation().cluster_has_keys();
-        let report = crate::NodeReport {
-            min_nodes: needs_no_voters.then(|| crate::backing::majority(replicas) as u8),
-            passed_over: self.steering.passed_over(&self.cx),
-            can_work: self.steering.can_work(&self.cx),
-            ..self.announcer.report(&self.cx, problems.collect())
-        };
         NodeFacts {
             status: self.status(),
             pair: self.pair_status(),
             direct_peers: self.cx.direct.peers.clone(),
-            report: Some(report),
+            report: Some(self.announcer.report(&self.cx, problems.collect())),
         }
+    }
+
+    pub(crate) fn prospects(&self) -> Prospects {
+        let replicas = self.backing.census().map_or(1, |it| it.replicas);
+        let needs_no_voters = self.cx.mode.is_elect() && !self.situation().cluster_has_keys();
+        let mut prospects = Prospects::default();
+        prospects.min_nodes = needs_no_voters.then(|| crate::backing::majority(replicas) as u8);
+        prospects.passed_over = self.steering.passed_over(&self.cx);
+        prospects.can_work = self.steering.can_work(&self.cx);
+        prospects
+    }
+
+    /// The prospects of this node, and of the others as of their last answers.
+    pub fn polled_prospects(&self) -> impl Iterator<Item = (String, Prospects)> {
+        let own = (self.cx.endpoint.name.to_string(), self.prospects());
+        self.announcer.polled_prospects().chain([own])
     }
 
     /// Returns the role that the status shows.

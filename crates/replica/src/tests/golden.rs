@@ -622,15 +622,15 @@ fn bodies() -> Vec<(&'static str, Body)> {
         ("status-request", Body::StatusRequest),
         (
             "status",
-            Body::Status(node_status(), None, None, None, None),
+            Body::Status(node_status(), None, None, None, None, None),
         ),
         (
             "status-trouble",
-            Body::Status(node_in_trouble(), None, None, None, None),
+            Body::Status(node_in_trouble(), None, None, None, None, None),
         ),
         (
             "status-keys",
-            Body::Status(rotating(), None, None, None, None),
+            Body::Status(rotating(), None, None, None, None, None),
         ),
         ("stale-read", Body::StaleRead(StaleRead { key: "k".into() })),
         (
@@ -964,7 +964,7 @@ fn frames_of_a_pair() {
         (
             "status-of-a-pair",
             OLDEST,
-            Body::Status(node_status(), Some(status), None, None, None),
+            Body::Status(node_status(), Some(status), None, None, None, None),
         ),
         ("handshake-of-a-pair", OLDEST, Body::Handshake(handshake)),
     ] {
@@ -1004,7 +1004,14 @@ fn frames_about_direct_paths() {
         addresses: Some(vec!["192.0.2.1:7374".into(), "[2001:db8::1]:7374".into()]),
         ..Handshake::default()
     });
-    let status = Body::Status(node_status(), None, Some(vec!["gw-2".into()]), None, None);
+    let status = Body::Status(
+        node_status(),
+        None,
+        Some(vec!["gw-2".into()]),
+        None,
+        None,
+        None,
+    );
     for (label, body) in [
         ("handshake-with-addresses", handshake),
         ("status-with-direct-paths", status),
@@ -1032,9 +1039,15 @@ fn a_status_with_a_report() {
             peers: vec![path],
             misses_flag: false,
         }),
-        ..Default::default()
     };
-    let body = Body::Status(node_status(), None, None, Some(Box::new(report)), None);
+    let body = Body::Status(
+        node_status(),
+        None,
+        None,
+        Some(Box::new(report)),
+        None,
+        None,
+    );
     assert_eq!(body.version(), OLDEST);
     assert_pinned(VERSION, OLDEST, "status-with-report", &body);
 }

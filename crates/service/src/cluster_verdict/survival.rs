@@ -406,7 +406,7 @@ impl<'a> Site<'a> {
         };
         let is_old = |it: &&str| self.facts.node(it).is_some_and(|it| it.report.is_none());
         let is_unknown = gone.iter().chain(&rest).any(is_old);
-        let can_work = |node: &str| self.report(node).and_then(|it| it.can_work);
+        let can_work = |node: &str| self.facts.prospects.get(node).and_then(|it| it.can_work);
         let nodes = self.facts.nodes.iter().map(|it| &*it.status.node);
         let is_last_worker = gone.iter().any(|it| can_work(it) == Some(true))
             && nodes
@@ -476,7 +476,7 @@ impl<'a> Site<'a> {
 
     /// Whether this voter, with `count` nodes in all, elects a leader even without a majority of the voters.
     fn can_elect(&self, voter: &str, count: usize) -> bool {
-        let least = self.report(voter).and_then(|it| it.min_nodes);
+        let least = self.facts.prospects.get(voter).and_then(|it| it.min_nodes);
         least.is_some_and(|least| count >= least.into())
     }
 

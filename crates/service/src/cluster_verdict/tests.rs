@@ -429,9 +429,10 @@ fn a_site_that_works_as_it_was_set_up_is_ok_until_something_breaks() {
 #[test]
 fn the_only_node_that_can_work_is_needed() {
     let survival = |of_c| {
-        let facts = site("a b c").reporting("a", |it| it.can_work = Some(true));
-        let facts = facts.reporting("b", |it| it.can_work = Some(false));
-        let facts = facts.reporting("c", |it| it.can_work = of_c);
+        let mut facts = site("a b c");
+        for (name, can_work) in [("a", Some(true)), ("b", Some(false)), ("c", of_c)] {
+            facts.prospects.entry(name.to_owned()).or_default().can_work = can_work;
+        }
         facts.verdict(0).survival.unwrap()
     };
     assert_eq!(survival(Some(false)).needed, ["a"]);

@@ -200,7 +200,8 @@ class Claim:
     def on_stop(self, stop: Callable[[], object]) -> None:
         """Call `stop` on another thread when the work must stop, or at the latest before the claim is released.
 
-        Use this to end a call that blocks: `lead.on_stop(client.disconnect)` ends Paho's `loop_forever()`.
+        Use this to end a call that blocks: `lead.on_stop(client.disconnect)` ends Paho's `loop_forever()`. `SIGTERM`
+        calls it only within `try_lead` and `while_elected`.
         """
         check_plain_function(stop, "stop")
         lost = _begin(self._claim.lost())

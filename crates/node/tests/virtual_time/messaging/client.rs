@@ -183,6 +183,12 @@ async fn a_birth_follows_the_late_will_of_an_earlier_process() {
     link.reset();
     assert_eq!(next_text(&mut out).await, "gone");
     assert_eq!(next_text(&mut out).await, "here");
+
+    later.publish("out", "gone").await.unwrap();
+    sleep(Duration::from_secs(1)).await;
+    later.publish("out", "no birth followed").await.unwrap();
+    assert_eq!(next_text(&mut out).await, "gone");
+    assert_eq!(next_text(&mut out).await, "no birth followed");
 }
 
 #[tokio::test(start_paused = true)]
