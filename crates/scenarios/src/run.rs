@@ -41,6 +41,9 @@ const RECOVERY: u64 = 90_000;
 /// How long it gets at the end. The manual allows five minutes for a back-off, and ten for the verdict after a loss.
 const FINAL_RECOVERY: u64 = 720_000;
 
+/// A time in which a probe begins and ends.
+const LAST_PROBE: u64 = 8_000;
+
 /// How long a run goes on without any work.
 const GIVE_UP: u64 = 180_000;
 
@@ -144,6 +147,10 @@ impl Run<'_> {
     }
 
     async fn stop(&mut self, mut is_well: bool) {
+        if self.plan.consumer().is_some_and(|it| it.ignores_letters) {
+            // Only a probe shows that the last dead letter was counted.
+            self.pass(LAST_PROBE).await;
+        }
         self.sensor = None;
         if is_well && self.plan.consumer().is_some_and(|it| it.count.is_some()) {
             // The last messages have yet to be committed.

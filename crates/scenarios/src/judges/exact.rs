@@ -105,9 +105,7 @@ impl Court<'_> {
             mut expired,
         ] = [const { BTreeSet::<u64>::new() }; 5];
         let (mut counted, mut has_report, mut has_counted_letters) = (None, false, false);
-        let is_probe = |(_, fact): &&(u64, Fact)| matches!(fact, Fact::Health { .. });
-        let last_probe = self.history.0.iter().rfind(is_probe).map(|(at, _)| *at);
-        for (at, fact) in &self.history.0 {
+        for (_, fact) in &self.history.0 {
             match fact {
                 Fact::Published(number) => drop(published.insert(*number)),
                 Fact::Received(numbers) => received.extend(numbers),
@@ -120,10 +118,8 @@ impl Court<'_> {
                     has_report |= *lost > 0;
                     has_counted_letters |= *dead_letters > 0;
                 }
-                // Another fault may end the cluster, and its count with it, before a probe has seen that. So may the run's end.
-                Fact::Log { message, .. }
-                    if self.plan.has_overlap() || last_probe.is_some_and(|it| it < *at) =>
-                {
+                // Another fault may end the cluster, and its count with it, before a probe has seen that.
+                Fact::Log { message, .. } if self.plan.has_overlap() => {
                     has_counted_letters |= message.contains("gave up the message");
                 }
                 Fact::Counted(sum) => counted = Some(*sum),

@@ -560,38 +560,6 @@ fn an_ephemeral_rollout_leaves_members_with_their_shorter_failover_time() {
 }
 
 #[test]
-fn a_letter_must_be_counted_unless_it_follows_the_last_probe() {
-    let plan = stored_plan("letter-follows-the-last-probe");
-    let is_uncounted = |probed_at: u64| {
-        let (node, message) = ("a".to_owned(), "gave up the message".to_owned());
-        let is_warning = true;
-        let mut facts = vec![
-            (0, phase(Phase::Start)),
-            (10_000, Fact::Published(1)),
-            (10_100, Fact::Received(vec![1])),
-            (
-                11_000,
-                Fact::Log {
-                    node,
-                    is_warning,
-                    message,
-                },
-            ),
-            (11_500, Fact::Published(2)),
-            (11_600, Fact::Handled(vec![2])),
-            (probed_at, health(true, 0)),
-            (13_000, phase(Phase::Stop)),
-        ];
-        facts.sort_by_key(|(at, _)| *at);
-        let findings = judge(&plan, &History(facts));
-        findings
-            .iter()
-            .any(|it| it.signature == "exact.uncollected-letter")
-    };
-    assert!(!is_uncounted(10_500) && is_uncounted(12_000));
-}
-
-#[test]
 fn retained_messages_take_one_round_trip_more() {
     let mut plan = stored_plan("distant-survivor-starts-its-consumer-late");
     let crash = plan.steps[0].event;
