@@ -26,7 +26,7 @@ use crate::log::Log;
 /// It connects to the first broker when it is first used, and reconnects and subscribes again by itself. Calls wait
 /// while the broker is away, so use [`tokio::time::timeout`] to limit them. Clones share the connection.
 #[derive(Clone)]
-pub struct Messaging(Arc<Inner>, Option<Tenure>);
+pub struct Messaging(Arc<Inner>, Option<Arc<Tenure>>);
 
 struct Inner {
     endpoint: Arc<Endpoint>,
@@ -68,7 +68,7 @@ impl Messaging {
 
     /// Returns a handle that publishes only during `tenure`.
     pub(crate) fn during(&self, tenure: Tenure) -> Messaging {
-        Messaging(Arc::clone(&self.0), Some(tenure))
+        Messaging(Arc::clone(&self.0), Some(Arc::new(tenure)))
     }
 
     /// Publishes a message with QoS 1, and waits until the broker has acknowledged it.
@@ -159,7 +159,7 @@ impl Messaging {
         tokio::select! {
             biased;
             () = tenure.ended() => Err(Error::LeadershipLost),
-            done = async { self.main().call(call, Some(tenure.clone())).await } => {
+            done = async { self.main().call(call, Some(Arc::clone(tenure))).await } => {
                 done.map_err(|error| if tenure.lasts() { error } else { Error::LeadershipLost })
             }
         }

@@ -77,7 +77,7 @@ impl Connection {
     pub(super) fn call(
         &self,
         call: Call,
-        tenure: Option<Tenure>,
+        tenure: Option<Arc<Tenure>>,
     ) -> impl Future<Output = Result<()>> {
         let (topic, mut refusals) = (call.topic.clone(), self.refusals.clone());
         refusals.mark_unchanged();
