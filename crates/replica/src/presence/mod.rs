@@ -666,6 +666,11 @@ impl Presence {
     /// A process answered a roll call with its birth. False if this node did not ask with that challenge.
     pub(crate) fn on_answer(&mut self, claim: Claim, echo: u64, now: Time) -> bool {
         let name = claim.node.name.clone();
+        // A farewell can overtake the last answer.
+        if self.has_ended(&name, claim.process()) && self.was_stopped(name.as_str(), claim.node.key)
+        {
+            return true;
+        }
         self.open_call = self.open_call.take_if(|(_, until)| now < *until);
         let answers_all = self
             .open_call
