@@ -344,7 +344,10 @@ impl Replica {
         if is_foreign {
             self.note_member(node, foreign_role.as_deref(), retained);
         }
-        self.announcer.note_other_key(&self.cx, node, foreign_role);
+        // Garbage does not show that a node with another key has gone.
+        if is_foreign || parsed.is_ok() {
+            self.announcer.note_other_key(&self.cx, node, foreign_role);
+        }
         let claim = match parsed {
             Ok(claim) => claim,
             Err(refused) => {
