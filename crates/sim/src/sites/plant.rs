@@ -326,6 +326,10 @@ mod tests {
         let plan = include_str!("../../plans/a_key_is_only_on_a_wiped_disk.txt");
         let mut world = World::lived(plan);
         assert!(world.tally.contains_key("a plant needs an operator"));
+        assert!(
+            !world.hosts.iter().any(|host| has_user_keys(&host.disk)),
+            "the plan must wipe the disk before another node has the key"
+        );
         for judge in &mut world.judges {
             judge.graveyard.retain(|disk| !has_user_keys(disk));
         }
