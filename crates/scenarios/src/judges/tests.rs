@@ -588,6 +588,37 @@ fn only_a_lost_farewell_excuses_a_missing_partner() {
 }
 
 #[test]
+fn two_clusters_may_need_an_operator_only_with_keys_no_retained_messages_and_a_warning() {
+    let is_wrong = |change: fn(&mut Plan), message: &str| {
+        let mut plan = stored_plan("newcomer-cannot-know-of-keys");
+        change(&mut plan);
+        let warning = Fact::Log {
+            node: "a".into(),
+            is_warning: true,
+            message: message.into(),
+        };
+        let history = History(vec![
+            (0, phase(Phase::Start)),
+            (5_000, Fact::Begun("a".into())),
+            (20_000, phase(Phase::Event(plan.steps[0].event))),
+            (21_000, warning),
+            (40_000, Fact::FaultsEnded),
+            (99_000, health(false, 0)),
+            (100_000, phase(Phase::Stop)),
+        ]);
+        let findings = judge(&plan, &history);
+        findings.iter().any(|it| it.signature.contains("never-ok"))
+    };
+    let warning = "Two clusters of one name";
+    assert!(!is_wrong(|_| {}, warning));
+    assert!(is_wrong(|_| {}, "another warning"));
+    assert!(is_wrong(|it| it.broker.retains_nothing = false, warning));
+    assert!(is_wrong(|it| it.steps.truncate(1), warning));
+    let drop_keys = |it: &mut Plan| it.work = Work::Lead { stores_key: false };
+    assert!(is_wrong(drop_keys, warning));
+}
+
+#[test]
 fn a_consumer_may_be_ok_while_it_waits_for_its_first_batch() {
     let options = Consumer {
         batch_wait: 1_500,

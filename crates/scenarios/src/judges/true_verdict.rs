@@ -60,6 +60,7 @@ impl Court<'_> {
             && self.timeline.is_working()
             && !self.may_need_operator()
             && !self.may_lose_partner()
+            && !self.has_two_clusters_with_keys()
         {
             // The verdict has many ways to say that it misses a machine.
             let symptom = match self.plan.events().any(Event::changes_names) {
@@ -89,6 +90,16 @@ impl Court<'_> {
         };
         let may_lose_farewell = plan.has_overlap() || plan.has_keys() && plan.events().any(wipes);
         plan.round_trips.len() == 1 && may_lose_farewell && plan.events().any(surges)
+    }
+
+    /// Without retained messages, a node that starts while the others are cut off cannot know of their keys. It stores
+    /// its own, and an operator must then choose between the two clusters. The nodes have to warn of that.
+    fn has_two_clusters_with_keys(&self) -> bool {
+        let is_warning = |fact: &Fact| matches!(fact, Fact::Log { is_warning: true, message, .. } if message.contains("Two clusters of one name"));
+        self.plan.has_keys()
+            && self.plan.broker.retains_nothing
+            && self.plan.has_overlap()
+            && self.history.0.iter().any(|(_, fact)| is_warning(fact))
     }
 
     /// Returns by how much the oldest waiting message is overdue at this time, if it is.
