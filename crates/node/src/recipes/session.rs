@@ -1,7 +1,7 @@
 //! A lease that keeps itself alive, and what is held under it.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,6 +14,7 @@ use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
 
 use crate::boxed::boxed;
+use crate::brokers::setup::random;
 use crate::clock;
 use crate::error::{Error, Result};
 use crate::state::kv::Kv;
@@ -47,7 +48,11 @@ struct Inner {
     ttl: Duration,
     /// `None` once it has ended.
     until: Arc<watch::Sender<Option<Time>>>,
+    /// Tells this session's entries from those of a twin. See [`Session::is_of_twin`].
+    tag: u32,
     entries: AtomicU64,
+    /// The lease belongs to a twin too, so this session must not revoke it.
+    is_abandoned: AtomicBool,
     keeper: JoinHandle<()>,
     /// For what is left to do when it, or what is held under it, is dropped, on whatever thread.
     runtime: Handle,
@@ -69,8 +74,20 @@ impl Session {
         // Another cluster may have a lease of the same number, which is another client's.
         let kv = kv.in_this_cluster();
         let granted = kv.grant(ttl).await?;
-        let (lease, ttl) = (granted.lease(), Duration::from_millis(granted.grant.ttl_ms));
-        let until = Arc::new(watch::Sender::new(Some(granted.until())));
+        let ttl = Duration::from_millis(granted.grant.ttl_ms);
+        let (lease, until) = (granted.lease(), granted.until());
+        Session::of_lease(kv, lease, ttl, until, renewals)
+    }
+
+    pub(super) fn of_lease(
+        kv: Kv,
+        lease: LeaseId,
+        ttl: Duration,
+        until: Time,
+        renewals: u32,
+    ) -> Result<Session> {
+        let tag = u32::from_be_bytes(random()?);
+        let until = Arc::new(watch::Sender::new(Some(until)));
         let keeper = rt::spawn(boxed(keep_alive(
             kv.clone(),
             lease,
@@ -84,7 +101,9 @@ impl Session {
                 lease,
                 ttl,
                 until,
+                tag,
                 entries: AtomicU64::new(0),
+                is_abandoned: AtomicBool::new(false),
                 keeper,
                 runtime: Handle::current(),
             }),
@@ -144,6 +163,9 @@ impl Session {
     /// Fails if the lease could not be revoked, in which case it expires after its TTL. See [`Kv::revoke`].
     pub async fn end(&self) -> Result<()> {
         self.inner.stop();
+        if self.inner.is_abandoned.load(Ordering::Relaxed) {
+            return Ok(());
+        }
         match self.inner.kv.revoke(self.inner.lease).await {
             Ok(_) | Err(Error::NoSuchLease) => Ok(()),
             Err(error) => Err(error),
@@ -167,9 +189,24 @@ impl Session {
         );
     }
 
-    /// A number that no other entry of this session has.
-    pub(crate) fn next_entry(&self) -> u64 {
-        self.inner.entries.fetch_add(1, Ordering::Relaxed)
+    /// Returns a name for the last level of a key, which no other entry has.
+    pub(crate) fn next_entry(&self) -> String {
+        let number = self.inner.entries.fetch_add(1, Ordering::Relaxed);
+        format!("{:016x}-{:08x}-{number}", self.lease().0, self.inner.tag)
+    }
+
+    /// Whether an entry's name is that of a *twin*: another session with the same lease id.
+    ///
+    /// A lease id is a log index. A node that runs on an old copy of its disk can grant one that the real cluster grants too.
+    pub(crate) fn is_of_twin(&self, name: &[u8]) -> bool {
+        let rest = name.strip_prefix(format!("{:016x}-", self.lease().0).as_bytes());
+        rest.is_some_and(|rest| !rest.starts_with(format!("{:08x}-", self.inner.tag).as_bytes()))
+    }
+
+    /// Ends the session, but leaves its lease to a twin.
+    pub(crate) fn abandon(&self) {
+        self.inner.is_abandoned.store(true, Ordering::Relaxed);
+        self.inner.stop();
     }
 }
 
@@ -184,6 +221,9 @@ impl Inner {
 impl Drop for Inner {
     fn drop(&mut self) {
         self.stop();
+        if *self.is_abandoned.get_mut() {
+            return;
+        }
         // What is held goes soon rather than when its time is over, if the runtime still runs.
         let (kv, lease) = (self.kv.clone(), self.lease);
         rt::spawn_on(

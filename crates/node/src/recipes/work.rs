@@ -77,7 +77,7 @@ impl Session {
         crate::recipes::lock::check_name(me)?;
         let prefix = format!("{GROUPS}{group}/");
         // One of its own each time: what was begun before may end later.
-        let key = format!("{prefix}{me}/{:016x}-{}", self.lease().0, self.next_entry());
+        let key = format!("{prefix}{me}/{}", self.next_entry());
         let key = bytes::Bytes::from(key);
         // From here on the key may be there: whatever happens, it is removed.
         let mut membership = Membership {

@@ -106,7 +106,7 @@ impl Place {
     ) -> Result<Place> {
         let lease = session.lease();
         let mut key = prefix.to_vec();
-        key.extend(format!("{:016x}-{}", lease.0, session.next_entry()).bytes());
+        key.extend(session.next_entry().bytes());
         let key = Bytes::from(key);
         // From here on the key may be there: whatever happens, it is removed.
         let mut entry = Entry {
@@ -164,6 +164,15 @@ impl Place {
             (_, Waits::Yes) => place.read_until_answered(queue).await?,
             (_, Waits::No) => place.read(queue).await?,
         };
+        // Our renewals would keep a dead twin's entry ahead of ours, and our revocation would end a live one's claim.
+        let is_twin = |pair: &KeyValue| {
+            let name = pair.key.strip_prefix(&*place.prefix);
+            pair.created < created && name.is_some_and(|name| session.is_of_twin(name))
+        };
+        if pairs.iter().any(is_twin) {
+            session.abandon();
+            return Err(Error::NoSuchLease);
+        }
         place.follow(&pairs);
         let before = pairs.into_iter().filter(|pair| pair.created < created);
         place.values.extend(before.map(|pair| pair.value));

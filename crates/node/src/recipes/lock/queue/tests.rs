@@ -286,3 +286,24 @@ async fn a_client_has_more_waiters_than_ranges_and_each_gets_its_turn() {
     }
     assert!(kv.reserve_ranges(32).is_some(), "all are given back");
 }
+
+#[tokio::test]
+async fn a_second_session_with_the_same_lease_id_leaves_the_claim_to_the_first() {
+    let (node, _broker, _dir) = lone_node().await;
+    let kv = node.kv();
+    let first = Session::begin(&kv, PATIENCE).await.expect("a session");
+    let held = first.lock("press").await.expect("the lock");
+
+    let until = first.until().expect("alive");
+    let twin = Session::of_lease(kv.clone(), first.lease(), PATIENCE, until, 3).expect("a twin");
+    let refused = soon(twin.lock("press")).await;
+    assert!(matches!(refused, Err(Error::NoSuchLease)), "{refused:?}");
+    assert!(!twin.is_alive());
+    twin.end().await.expect("ended");
+    drop(twin);
+
+    held.fence().write([]).await.expect("still held");
+    let next = Session::begin(&kv, PATIENCE).await.expect("a session");
+    drop(held);
+    soon(next.lock("press")).await.expect("no entry is left");
+}
