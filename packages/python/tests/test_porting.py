@@ -90,8 +90,9 @@ def test_a_ported_program_stops_after_a_freeze(heading, own_broker, client, pyth
     old.send_signal(signal.SIGCONT)
 
     def is_alone():
-        printer, topic = next_reading(copies)
-        next_reading([printer])
+        _, topic = next_reading(copies)
+        # From either copy, since the woken one may have printed this reading as its last.
+        next_reading(copies)
         return sum(topic in it.lines for it in copies) == 1
 
     until("one copy works", lambda: all(is_alone() for _ in range(20)), 40)
