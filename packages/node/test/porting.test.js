@@ -44,8 +44,9 @@ test('the ported program of the manual stops after a freeze', async (t) => {
   await until(
     'one copy works',
     async () => {
-      const [printer, topic] = await nextReading(copies);
-      await nextReading([printer]);
+      const [, topic] = await nextReading(copies);
+      // From either copy, since the woken one may have printed this reading as its last.
+      await nextReading(copies);
       alone = copies.every((copy) => copy.texts.includes(topic)) ? 0 : alone + 1;
       return alone === 20;
     },
