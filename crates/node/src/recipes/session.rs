@@ -23,6 +23,9 @@ use crate::state::renewals::next_slot;
 /// How often a session is kept alive within its time to live, by default.
 pub(super) const RENEWALS: u32 = 3;
 
+/// The low bits of an entry's number count the entries of its session. The others are the session's tag.
+const COUNT_BITS: u32 = 40;
+
 /// How many times as often a session is kept alive where answers take long.
 const SLOW_RENEWALS: u32 = 4;
 
@@ -49,7 +52,7 @@ struct Inner {
     /// `None` once it has ended.
     until: Arc<watch::Sender<Option<Time>>>,
     /// Tells this session's entries from those of a twin. See [`Session::is_of_twin`].
-    tag: u32,
+    tag: u64,
     entries: AtomicU64,
     /// The lease belongs to a twin too, so this session must not revoke it.
     is_abandoned: AtomicBool,
@@ -86,7 +89,7 @@ impl Session {
         until: Time,
         renewals: u32,
     ) -> Result<Session> {
-        let tag = u32::from_be_bytes(random()?);
+        let tag = u64::from_be_bytes(random()?) >> COUNT_BITS;
         let until = Arc::new(watch::Sender::new(Some(until)));
         let keeper = rt::spawn(boxed(keep_alive(
             kv.clone(),
@@ -102,7 +105,7 @@ impl Session {
                 ttl,
                 until,
                 tag,
-                entries: AtomicU64::new(0),
+                entries: AtomicU64::new(tag << COUNT_BITS),
                 is_abandoned: AtomicBool::new(false),
                 keeper,
                 runtime: Handle::current(),
@@ -190,9 +193,11 @@ impl Session {
     }
 
     /// Returns a name for the last level of a key, which no other entry has.
+    ///
+    /// It has to be `LEASE-NUMBER`, because the access rules of the JSON API recognise a session's key by that form.
     pub(crate) fn next_entry(&self) -> String {
         let number = self.inner.entries.fetch_add(1, Ordering::Relaxed);
-        format!("{:016x}-{:08x}-{number}", self.lease().0, self.inner.tag)
+        format!("{:016x}-{number}", self.lease().0)
     }
 
     /// Whether an entry's name is that of a *twin*: another session with the same lease id.
@@ -200,7 +205,8 @@ impl Session {
     /// A lease id is a log index. A node that runs on an old copy of its disk can grant one that the real cluster grants too.
     pub(crate) fn is_of_twin(&self, name: &[u8]) -> bool {
         let rest = name.strip_prefix(format!("{:016x}-", self.lease().0).as_bytes());
-        rest.is_some_and(|rest| !rest.starts_with(format!("{:08x}-", self.inner.tag).as_bytes()))
+        let number = rest.and_then(|rest| str::from_utf8(rest).ok()?.parse::<u64>().ok());
+        number.is_some_and(|number| number >> COUNT_BITS != self.inner.tag)
     }
 
     /// Ends the session, but leaves its lease to a twin.

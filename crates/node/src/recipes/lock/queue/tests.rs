@@ -294,6 +294,10 @@ async fn a_second_session_with_the_same_lease_id_leaves_the_claim_to_the_first()
     let first = Session::begin(&kv, PATIENCE).await.expect("a session");
     let held = first.lock("press").await.expect("the lock");
 
+    let name = first.next_entry();
+    let (_, number) = name.split_once('-').expect("LEASE-NUMBER");
+    assert!(number.parse::<u64>().is_ok(), "{name}");
+
     let until = first.until().expect("alive");
     let twin = Session::of_lease(kv.clone(), first.lease(), PATIENCE, until, 3).expect("a twin");
     let refused = soon(twin.lock("press")).await;
