@@ -194,7 +194,7 @@ impl Session {
 
     /// Returns a name for the last level of a key, which no other entry has.
     ///
-    /// It has to be `LEASE-NUMBER`, because the access rules of the JSON API recognise a session's key by that form.
+    /// The format must stay `<lease id in hex>-<decimal u64>`. The JSON API's access check parses it to identify keys that sessions own.
     pub(crate) fn next_entry(&self) -> String {
         let number = self.inner.entries.fetch_add(1, Ordering::Relaxed);
         format!("{:016x}-{number}", self.lease().0)
