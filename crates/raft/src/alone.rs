@@ -6,7 +6,7 @@
 use crate::configuration::Configuration;
 use crate::earlier_leases::EarlierLeases;
 use crate::effect::{ChangeRefusal, Effect};
-use crate::entry::{Entry, Payload};
+use crate::entry::{Command, Entry, Payload};
 use crate::id::{Index, NodeKey, Term, Time};
 use crate::raft::{Raft, State};
 
@@ -78,24 +78,25 @@ impl Raft {
             && self.must_let_leases_end(leadership)
     }
 
-    /// The other voters may have led without this node, in terms up to `floor`.
-    pub(crate) fn on_take_over(&mut self, floor: Term) {
-        if self.configuration().is_member(self.me) && !self.is_witness() {
-            self.stand_above(self.configuration().clone(), floor);
-        }
-    }
-
-    pub(crate) fn on_take_over_as(&mut self, floor: Term, name: String) {
-        if self.configuration().is_member(self.me) {
-            return self.on_take_over(floor);
-        }
+    /// The other voters may have led without this node, in terms up to `above`.
+    pub(crate) fn on_take_over(
+        &mut self,
+        above: Term,
+        name: Option<String>,
+        command: Option<Command>,
+    ) {
         let mut members = self.configuration().clone();
-        members.learners.insert(self.me, name);
-        self.stand_above(members, floor);
-    }
-
-    fn stand_above(&mut self, members: Configuration, floor: Term) {
-        self.stand_alone(members, floor.max(self.term()));
+        if !members.is_member(self.me) {
+            let Some(name) = name else { return };
+            members.learners.insert(self.me, name);
+        } else if self.is_witness() {
+            return;
+        }
+        self.stand_alone(members, above.max(self.term()));
+        if let Some(command) = command {
+            let (index, term) = (self.log.last().index + 1, self.term());
+            self.append_entries(vec![Entry::new(index, term, Payload::Command(command))]);
+        }
         self.earlier_leases = EarlierLeases::at_take_over(self.now);
     }
 
@@ -180,6 +181,27 @@ mod tests {
         assert!(raft.configuration().learners.contains_key(&PEER));
         let lease = raft.lease().expect("it leads");
         assert_eq!(lease.from.since(Time(0)), Settings::default().lease_wait());
+    }
+
+    #[test]
+    fn a_take_over_stores_its_configuration_and_its_command_in_one_write() {
+        let command = Command::new(crate::ClientId(0), crate::RequestNumber(1), "floor".into());
+        let take_over = Input::TakeOver {
+            above: Term(100),
+            name: None,
+            command: Some(command.clone()),
+        };
+        let effects = node(&[1, 2], &[]).step(take_over, Time(0));
+        let first_write = effects.into_iter().find_map(|effect| match effect {
+            Effect::Persist(write) => Some(write),
+            _ => None,
+        });
+        let entries = first_write.expect("it writes").entries;
+        assert!(matches!(entries[0].payload, Payload::Configuration(..)));
+        assert_eq!(
+            entries[1..],
+            [Entry::new(Index(3), Term(101), Payload::Command(command))]
+        );
     }
 
     #[test]

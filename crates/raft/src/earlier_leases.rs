@@ -374,7 +374,12 @@ mod tests {
         let previous = raft.lease_epoch();
         raft.become_follower();
         raft.now = raft.now + 5_000 * MS;
-        step(&mut raft, Input::TakeOver(Term(100)));
+        let take_over = Input::TakeOver {
+            above: Term(100),
+            name: None,
+            command: None,
+        };
+        step(&mut raft, take_over);
         release(&mut raft, previous);
         assert_eq!(wait(&raft), Settings::default().lease_wait());
     }

@@ -87,10 +87,15 @@ pub enum Input {
     SkipTerms(Term),
     /// A tiebreaker lets this node go on without this voter. Ignored unless that is [`crate::Raft::partner`].
     GoAlone(NodeKey),
-    /// An operator lets this node go on as the only voter, in a term above this one. Committed entries may be lost.
-    TakeOver(Term),
-    /// The same for a node that may only observe the log. It becomes a member under this name.
-    TakeOverAs(Term, String),
+    /// An operator lets this node go on as the only voter. Committed entries may be lost.
+    TakeOver {
+        /// The highest term in which the other voters may have led.
+        above: Term,
+        /// Lets a node that only observes the log become a member under this name.
+        name: Option<String>,
+        /// A command that is stored in the same write as the new configuration.
+        command: Option<Command>,
+    },
 }
 
 /// What is to be done, as the core asks for it.

@@ -381,8 +381,11 @@ impl Raft {
             Input::FetchSnapshot => self.on_fetch_snapshot(),
             Input::SkipTerms(floor) => self.on_skip_terms(floor),
             Input::GoAlone(without) => self.on_go_alone(without),
-            Input::TakeOver(floor) => self.on_take_over(floor),
-            Input::TakeOverAs(floor, name) => self.on_take_over_as(floor, name),
+            Input::TakeOver {
+                above,
+                name,
+                command,
+            } => self.on_take_over(above, name, command),
         }
         self.tick();
         self.flush_pending();

@@ -57,8 +57,7 @@ impl<'a> From<&'a Input> for Incident<'a> {
             | Input::RoundTrip(_)
             | Input::SkipTerms(_)
             | Input::GoAlone(_)
-            | Input::TakeOver(_)
-            | Input::TakeOverAs(..)
+            | Input::TakeOver { .. }
             | Input::FetchSnapshot => {
                 panic!("the recorded runs have neither changes nor transfers: {input:?}")
             }

@@ -224,11 +224,15 @@ impl Context {
 
     /// Proposes a write of the leader's own, and returns its request number.
     pub(crate) fn propose_own(&mut self, write: Write) -> RequestNumber {
-        self.consensus.last_own = self.consensus.last_own.next();
-        self.consensus
-            .proposals
-            .push(command::own_command(self.consensus.last_own, write));
+        let command = self.own_command(write);
+        self.consensus.proposals.push(command);
         self.consensus.last_own
+    }
+
+    /// Gives a write of the leader's own the next request number.
+    pub(crate) fn own_command(&mut self, write: Write) -> raft::Command {
+        self.consensus.last_own = self.consensus.last_own.next();
+        command::own_command(self.consensus.last_own, write)
     }
 }
 

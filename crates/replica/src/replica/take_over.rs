@@ -4,7 +4,7 @@ use bytes::Bytes;
 use protocol::channel::endpoint::Publish;
 use protocol::name::Name;
 use protocol::state::store::Store;
-use protocol::wire::{Body, TakeOver};
+use protocol::wire::{Body, TakeOver, Write};
 use raft::LogPosition;
 
 use crate::context::Phase;
@@ -177,9 +177,13 @@ impl Replica {
         self.skipped_tokens = floor;
         self.with_pair(|pair, node, _| pair.on_take_over(node, floor));
         // The last node of `elect` that has the keys need not be a member.
-        let input = match self.log_end_as_survivor().is_some() && self.cx.reaches_broker() {
-            true => raft::Input::TakeOverAs(terms, self.cx.endpoint.name.to_string()),
-            false => raft::Input::TakeOver(terms),
+        let is_survivor = self.log_end_as_survivor().is_some() && self.cx.reaches_broker();
+        // The floor ranks this history above the other, so no crash may separate it from the take-over.
+        let can_raise = self.cx.all_speak(Write::RAISE_VERSION);
+        let input = raft::Input::TakeOver {
+            above: terms,
+            name: is_survivor.then(|| self.cx.endpoint.name.to_string()),
+            command: can_raise.then(|| self.cx.own_command(Write::raise_tokens_after_fork(floor))),
         };
         self.go_alone(input, event);
     }

@@ -103,6 +103,8 @@ impl SplitBrain {
             .iter()
             .flat_map(|raft| raft.configuration().all_members());
         let is_odd = members.any(|key| key < node.key);
+        // The take-over itself logs the floor.
+        self.handshake.propose_at = node.now + PROPOSE_AGAIN;
         self.handshake.floors.skip_tokens(highest, is_odd)
     }
 

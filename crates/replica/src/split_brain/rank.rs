@@ -3,7 +3,6 @@
 
 use std::cmp::Ordering;
 
-use protocol::state::tokens::LEAST_TERM_RAISE;
 use protocol::wire::{Formation, Hello, Report};
 use raft::{NodeKey, Term};
 
@@ -22,7 +21,7 @@ pub(super) struct Rank {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Rule {
     /// Of two histories of a pair, the one with the higher floor of tokens has taken over. Else the one that was a pair
-    /// less often is an old image. Else the one whose term has jumped has taken over. Else an operator has yet to choose.
+    /// less often is an old image. Else an operator has yet to choose.
     Operator,
     /// A cluster without a leader makes no other one yield.
     Leaderless,
@@ -123,14 +122,7 @@ fn order_in_pair(ours: &Credentials, theirs: &Credentials) -> Option<Ordering> {
     let by_age = age(ours)
         .zip(age(theirs))
         .map(|(ours, theirs)| ours.cmp(&theirs));
-    // A take-over stores its term before its floor, and a crash can come between them.
-    let has_jumped = |of: &Credentials, other: &Credentials| {
-        of.term.0.saturating_sub(other.term.0) >= LEAST_TERM_RAISE
-    };
-    let by_term = has_jumped(ours, theirs).cmp(&has_jumped(theirs, ours));
-    let order = by_floor
-        .then(by_age.unwrap_or(Ordering::Equal))
-        .then(by_term);
+    let order = by_floor.then(by_age.unwrap_or(Ordering::Equal));
     // A history that has nothing to lose needs no operator: it can end by itself.
     (order.is_ne() || (ours.must_stay && theirs.must_stay)).then_some(order)
 }
