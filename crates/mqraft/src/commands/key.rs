@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use crate::context::Context;
 use crate::output::{self, Format};
-use crate::status::statuses::ask_all;
+use crate::status::statuses::ask_all_listed;
 
 /// Rotates the cluster key while the cluster runs.
 #[derive(Subcommand)]
@@ -72,7 +72,7 @@ impl KeyCommand {
                 step,
             } => rotate(&cluster_key_file, step.step(), context.format),
             KeyCommand::Status(connection) => status(
-                &ask_all(&context.client(connection).await?).await?,
+                &ask_all_listed(&context.client(connection).await?).await?.0,
                 context.format,
             ),
         }

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use crate::context::Context;
 use crate::output::{self, Format};
 use crate::status::report;
-use crate::status::statuses::{agreed, ask_all};
+use crate::status::statuses::ask_all_listed;
 
 /// Lists the nodes that are online, and the voters that are not.
 #[derive(Args)]
@@ -33,10 +33,8 @@ impl Nodes {
         if self.watch {
             return watch(&client.kv(), format).await;
         }
-        let statuses = ask_all(&client).await?;
+        let (statuses, agreed) = ask_all_listed(&client).await?;
         let members = members_of(&statuses);
-        // Without a leader there is no agreed list; the nodes that answered are still shown.
-        let agreed = agreed(&client).await;
         let text = || {
             let head = ["node", "role", "online"].map(str::to_owned).to_vec();
             let row = |member: &Member| {

@@ -14,7 +14,7 @@ use serde_json::{Value, json};
 use crate::context::Context;
 use crate::output::{self, Format};
 use crate::status::service_table::{self, now_ms};
-use crate::status::statuses::{agreed, ask_all, facts, settings};
+use crate::status::statuses::{ask_all_listed, facts, settings};
 use crate::status::{direct, report};
 
 /// Shows the services, all nodes, and whether the cluster is healthy.
@@ -31,13 +31,7 @@ impl Status {
     pub(crate) async fn run(self, context: &Context) -> Result<(), Failure> {
         let format = context.format;
         let client = context.client(self.connection).await?;
-        let statuses = ask_all(&client).await?;
-        // Only the cluster's state tells learners from observers.
-        let asks = format == Format::Text && statuses.iter().any(|status| status.role == "learner");
-        let agreed = match asks {
-            true => agreed(&client).await,
-            false => None,
-        };
+        let (statuses, agreed) = ask_all_listed(&client).await?;
         let (mut facts, listed) = facts(&client, &statuses).await?;
         if !facts.missing_nodes().is_empty() {
             let survey = client.survey().await;

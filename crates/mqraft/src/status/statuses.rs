@@ -5,7 +5,7 @@ use std::time::Duration;
 use daemon::exit::Failure;
 use raft_over_mqtt::Client;
 use raft_over_mqtt::admin::{AgreedSettings, ClusterFacts, ClusterLevel, NodeStatus};
-use raft_over_mqtt::presence::AgreedMembers;
+use raft_over_mqtt::presence::{AgreedMembers, AgreedRole};
 use raft_over_mqtt::service::Services;
 
 use super::service_table::now_ms;
@@ -16,7 +16,7 @@ pub(crate) const STATUS_WAIT: Duration = Duration::from_millis(500);
 /// How long to wait for the first answer. Over a mobile network a client that nodes do not know yet may need most of it.
 pub(crate) const FIRST_WAIT: Duration = Duration::from_secs(3);
 
-/// How long `nodes` and `status` wait for the agreed list, once nodes have answered.
+/// How long `nodes` and `status` wait for the agreed list, and then for the nodes in it that have not answered.
 const AGREED_WAIT: Duration = Duration::from_secs(1);
 
 /// The statuses of all nodes that are online; an error if there is none.
@@ -77,12 +77,32 @@ pub(crate) fn leader_of(statuses: &[NodeStatus]) -> Option<(String, u64)> {
     named.max_by_key(|(_, term)| *term)
 }
 
-/// The agreed list of online nodes; `None` without a leader.
-pub(crate) async fn agreed(client: &Client) -> Option<AgreedMembers> {
-    let wait = client.status_wait(AGREED_WAIT).min(client.timeout().left());
-    let kv = client.kv().with_timeout(wait);
-    let agreed = AgreedMembers::watch(&kv).await.ok();
-    agreed.map(|(members, _)| members)
+/// Like [`ask_all`], but also waits for nodes without a vote that are farther away than the voters.
+///
+/// Also returns the agreed list of online nodes, if a leader has answered.
+pub(crate) async fn ask_all_listed(
+    client: &Client,
+) -> Result<(Vec<NodeStatus>, Option<AgreedMembers>), Failure> {
+    let mut statuses = ask_all(client).await?;
+    if !statuses.iter().any(|status| status.role == "leader") {
+        return Ok((statuses, None));
+    }
+    let wait = || client.status_wait(AGREED_WAIT).min(client.timeout().left());
+    let Ok((agreed, _)) = AgreedMembers::watch(&client.kv().with_timeout(wait())).await else {
+        return Ok((statuses, None));
+    };
+    let without_vote = agreed
+        .nodes
+        .iter()
+        .filter(|it| it.role != AgreedRole::Voter);
+    let mut missing: Vec<&str> = without_vote.map(|node| node.name.as_str()).collect();
+    missing.retain(|name| statuses.iter().all(|status| status.node != *name));
+    if !missing.is_empty() {
+        let mut answers = client.statuses_until(&missing, wait()).await?;
+        statuses.extend(missing.iter().filter_map(|name| answers.remove(*name)));
+        statuses.sort_by(|one, other| one.node.cmp(&other.node));
+    }
+    Ok((statuses, Some(agreed)))
 }
 
 /// The cluster's settings; `None` without a leader.

@@ -266,12 +266,8 @@ impl Client {
         let deadline = deadline_in((2 * limit).min(self.time_left()));
         while facts.awaits_paths() && Instant::now() < deadline {
             tokio::time::sleep(PATHS_GAP).await;
-            let names = || facts.nodes.iter().map(|node| &node.status.node);
-            let until_all = |statuses: &Statuses, _| {
-                let has_all = names().all(|node| statuses.contains_key(node));
-                has_all.then_some(Duration::ZERO)
-            };
-            let answers = self.collect(limit, until_all).await?;
+            let names: Vec<&str> = facts.nodes.iter().map(|it| &*it.status.node).collect();
+            let answers = self.statuses_until(&names, limit).await?;
             let contact = self.contact.borrow();
             for node in &mut facts.nodes {
                 let name = &node.status.node;
@@ -299,9 +295,20 @@ impl Client {
     /// # Errors
     /// See [`Client::statuses`].
     pub async fn status_of(&self, node: &str, wait: Duration) -> Result<Option<NodeStatus>> {
-        let more = |statuses: &Statuses, _| statuses.contains_key(node).then_some(Duration::ZERO);
-        let mut statuses = self.collect(wait, more).await?;
-        Ok(statuses.remove(node))
+        Ok(self.statuses_until(&[node], wait).await?.remove(node))
+    }
+
+    /// Asks all nodes, and returns the answers by name once these `nodes` have answered or `wait` has passed.
+    ///
+    /// # Errors
+    /// See [`Client::statuses`].
+    #[doc(hidden)]
+    pub async fn statuses_until(&self, nodes: &[&str], wait: Duration) -> Result<Statuses> {
+        let more = |statuses: &Statuses, _| {
+            let has_all = nodes.iter().all(|node| statuses.contains_key(*node));
+            has_all.then_some(Duration::ZERO)
+        };
+        self.collect(wait, more).await
     }
 
     /// Returns the status of the first node that reports being the leader within `wait`.

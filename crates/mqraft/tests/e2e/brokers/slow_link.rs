@@ -67,6 +67,17 @@ fn status_waits_for_a_voter_that_is_much_farther_away_than_the_others() {
 }
 
 #[test]
+fn status_waits_for_a_node_without_a_vote_that_is_farther_away_than_the_voters() {
+    let far = Far::with_round_trip(300);
+    let _observer = far.bench.process(&format!(
+        "node --id far --voters gw-1 --data-dir far {}",
+        far.flags()
+    ));
+    let shows_it = || far.bench.ask("status -o json").stdout.contains("\"far\"");
+    assert!(wait_for(2 * PATIENCE, shows_it));
+}
+
+#[test]
 fn a_timeout_that_is_set_too_short_is_named_with_one_that_would_do() {
     let far = Far::with_round_trip(1_000);
     let words = format!("put door open --timeout 4s {}", far.flags());
