@@ -59,6 +59,7 @@ mod stalls;
 mod standby;
 mod steer;
 mod stories;
+mod suspend;
 mod take_over;
 mod tasks;
 mod throttle;
