@@ -36,7 +36,7 @@ make_roots() {
 echo "ok: checksums"
 
 # The size of the x86-64 program. Update it with each release.
-reference=21559448
+reference=24789752
 for archive in "$release"/mqraft-*.tar.gz; do
   tar -xf "$archive" -C "$scratch"
   name=$(basename "$archive" .tar.gz)
