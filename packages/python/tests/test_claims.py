@@ -13,11 +13,11 @@ def alone(cluster, tmp_path, **more):
     return RaftNode(**cluster, id="x", voters=["x"], data_dir=tmp_path / "x", **more)
 
 
-def soon(doing):
+def soon(doing, seconds=5):
     async def awaited():
         return await doing
 
-    return asyncio.wait_for(awaited(), 5)
+    return asyncio.wait_for(awaited(), seconds)
 
 
 async def first_answer(client):
@@ -247,10 +247,11 @@ def test_work_that_fails_by_itself_is_not_begun_anew(cluster, tmp_path):
                 await node.revoke(lease)
                 await node.put("door", "open", lease=lease)
 
+            # Each call waits for an election, and then for 2.5 s to see whether its own claim has ended too.
             with pytest.raises(LeaseEnded):
-                await soon(node.while_leader(work))
+                await soon(node.while_leader(work), 30)
             with pytest.raises(LeaseEnded):
-                await soon(node.while_elected("press", "x", work))
+                await soon(node.while_elected("press", "x", work), 30)
             assert times == 2
             with pytest.raises(Refused):
                 await soon(node.while_elected("no/name", "x", work))
