@@ -8,6 +8,7 @@ pub(crate) mod counter;
 mod faults;
 #[cfg(unix)]
 mod limits;
+#[cfg(unix)]
 mod load;
 #[cfg(unix)]
 mod losses;
