@@ -138,6 +138,10 @@ async fn the_leader_outlasts_the_crash_and_the_return_of_both_standbys() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(
+    not(target_os = "linux"),
+    ignore = "only Linux keeps the right to lead"
+)]
 async fn nodes_that_restart_at_once_do_not_wait_for_their_own_lease() {
     for case @ (count, round_trip) in cases(&[1, 2, 3]) {
         let mut site = Site::start(count, round_trip).await;
@@ -151,6 +155,10 @@ async fn nodes_that_restart_at_once_do_not_wait_for_their_own_lease() {
 }
 
 #[tokio::test(start_paused = true)]
+#[cfg_attr(
+    not(target_os = "linux"),
+    ignore = "only Linux keeps the right to lead"
+)]
 async fn a_restarted_leader_releases_the_lease_of_its_previous_process() {
     let mut site = Site::start(3, 80).await;
     site.restart(site.leader()).await;
