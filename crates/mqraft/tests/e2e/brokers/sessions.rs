@@ -179,14 +179,19 @@ fn a_broker_that_allows_several_sessions_is_not_taken_for_one_that_does_not() {
     let nodes = cluster(&bench, "--requests");
     put(&bench, "door");
     ask(&bench, r#"{"op":"get","key":"door"}"#);
-    // The broker's end and return are no takeover either.
+    // A broker's outage is no takeover either. One that ends before the first reconnect can look like one.
+    bench.broker().kill();
+    for node in &nodes {
+        node.expect_log("cannot reach the broker");
+    }
     bench.broker().restart();
     put(&bench, "door");
     ask(&bench, r#"{"op":"get","key":"door"}"#);
-    assert!(bench.broker().log().contains("-out-"), "a second session");
     for node in &nodes {
         node.assert_not_logged(FOUND_OUT);
     }
+    let log = bench.broker().log();
+    assert!(log.contains("-out-"), "no second session: {log}");
 }
 
 /// Two nodes of one user end each other's sessions, and a command of theirs both.
