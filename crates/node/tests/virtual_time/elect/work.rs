@@ -195,14 +195,17 @@ async fn a_node_without_a_vote_leads_after_its_leader_has_died_during_an_outage(
     let last = cluster.node("gw-1");
     let connection = last.presence_manager().watch_connection();
     let is_ready = || last.is_leader() && last.status().pair.is_some_and(|it| it.is_ready);
-    within(SOON, cluster.wait_until(is_ready)).await;
-    cluster.cut_off("gw-1");
-    within(SOON, cluster.wait_until(|| !*connection.borrow())).await;
-    cluster.reconnect("gw-1");
-    // The stall has lengthened the lease, so this node forgets its leader only after the next reconnect.
-    let is_long = || last.status().lease > Some(Duration::from_secs(5));
-    let is_learner = || last.status().voters == ["gw-2"] && is_long();
-    within(SOON, cluster.wait_until(is_learner)).await;
+    let is_learner = || last.status().voters == ["gw-2"];
+    // The first outage lengthens the lease. The second leaves this node with that lease and without a vote.
+    for _ in 0..2 {
+        within(SOON, cluster.wait_until(is_ready)).await;
+        cluster.cut_off("gw-1");
+        within(SOON, cluster.wait_until(|| !*connection.borrow())).await;
+        cluster.reconnect("gw-1");
+        within(SOON, cluster.wait_until(is_learner)).await;
+    }
+    // With this lease, the node forgets its leader only after the next reconnect.
+    assert!(last.status().lease > Some(Duration::from_secs(5)));
     cluster.cut_off("gw-1");
     within(SOON, cluster.wait_until(|| !*connection.borrow())).await;
     cluster.kill("gw-2");
