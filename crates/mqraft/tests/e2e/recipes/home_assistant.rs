@@ -179,11 +179,7 @@ fn logins_scenes_and_history_follow_home_assistant_through_a_move_a_crash_and_ba
     assert_eq!(sql(&site, 2, "pragma integrity_check"), "ok");
     site.must(0, "mqraft service files home-assistant")
         .assert_lacks("_v2.db");
-    println!(
-        "{}",
-        site.must(
-            0,
-            "du -sm s3 gw-?/lib/mqraft-services/*; mqraft service list"
-        )
-    );
+    // `du` fails if MinIO or Litestream deletes a file while it runs.
+    let report = "du -sm s3 gw-?/lib/mqraft-services/* || true; mqraft service list";
+    println!("{}", site.must(0, report));
 }
