@@ -1,5 +1,5 @@
 # The program alone: docker build -t mqraft -f contrib/docker/Dockerfile .
-FROM rust:1.95-bookworm AS build
+FROM rust:1.100-bookworm AS build
 WORKDIR /src
 COPY . .
 RUN cargo build --locked --profile dist -p mqraft && packages/release/notices.py /notices

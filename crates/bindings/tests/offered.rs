@@ -339,7 +339,7 @@ fn every_function_is_offered_or_left_out_for_a_reason() {
         let text = text.split("mod tests {").next().unwrap_or_default();
         let public = text.lines().filter_map(|line| {
             let line = line.strip_prefix("    pub ")?;
-            let line = line.strip_prefix("async ").unwrap_or(line);
+            let line = line.trim_prefix("async ");
             line.strip_prefix("fn ")?.split(['(', '<']).next()
         });
         let mut public: Vec<&str> = public.collect();

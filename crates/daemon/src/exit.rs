@@ -129,7 +129,7 @@ impl Failure {
 
     /// Succeeds if the answer that was printed is yes.
     pub fn unless(is_yes: bool) -> Result<(), Failure> {
-        is_yes.then_some(()).ok_or_else(Failure::negative)
+        is_yes.ok_or_else(Failure::negative)
     }
 
     /// The answer was printed, and it is no.

@@ -45,7 +45,7 @@ pub(crate) async fn answer(head: &Parts, source: &Source, services: &ConfirmedSe
 /// The names of the service and the machine. `own` is the node id of this process.
 fn question(head: &Parts, own: Option<String>) -> Result<(String, String), &'static str> {
     let name = head.uri.path().strip_prefix("/active/").unwrap_or_default();
-    let name = name.strip_suffix('/').unwrap_or(name);
+    let name = name.trim_suffix('/');
     // Only in a query is a plus a space.
     let name = decoded(&name.replace('+', "%2B")).map(String::from);
     let name = name.filter(|name| Queue::check_name(name).is_ok());

@@ -1,6 +1,5 @@
 //! Connections, their limits, and the way of a request to its answer.
 
-use std::convert::Infallible;
 use std::io;
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
@@ -125,7 +124,7 @@ async fn serve(listener: TcpListener, settings: ServerSettings, source: Source) 
         tokio::spawn(async move {
             let answer = service_fn(|request| {
                 let service = Arc::clone(&service);
-                async move { Ok::<_, Infallible>(service.answer(request).await) }
+                async move { Ok::<_, !>(service.answer(request).await) }
             });
             let Ok(is_check) = tokio::time::timeout(HEAD_TIMEOUT, begins_with_check(&stream)).await
             else {

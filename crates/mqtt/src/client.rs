@@ -215,7 +215,7 @@ impl Publisher {
             .link
             .wanted
             .add(filters.into_iter().map(encode).collect());
-        added.then_some(()).ok_or(PublishError::Full)
+        added.ok_or(PublishError::Full)
     }
 
     /// Subscribes a persistent session to valid filters in one packet, with a subscription identifier from 1 to 2²⁸ − 1.

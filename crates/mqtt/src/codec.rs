@@ -581,7 +581,7 @@ fn protocol_error(error: impl std::fmt::Display) -> DisconnectReason {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use assert_matches::assert_matches;
+    use std::assert_matches;
 
     #[test]
     fn a_packet_limit_that_some_brokers_reject_is_not_announced() {

@@ -73,7 +73,7 @@ impl Encoding {
         let plain = |bits| Some((bits | CARRIES_DOTS) & !1);
         let _ = self
             .bits
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, plain);
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, plain);
     }
 
     /// Learns from a topic as the broker brought it.

@@ -419,7 +419,7 @@ impl Options {
 /// `<prefix>-ats.iot.<region>.amazonaws.com`, in China with `.cn`, in some regions `iot-fips`.
 fn is_aws_iot(host: &str) -> bool {
     let host = host.trim_end_matches('.').to_ascii_lowercase();
-    let host = host.strip_suffix(".cn").unwrap_or(&host);
+    let host = host.trim_suffix(".cn");
     let service = host.strip_suffix(".amazonaws.com");
     service.is_some_and(|name| {
         name.split('.')

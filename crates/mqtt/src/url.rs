@@ -359,7 +359,7 @@ fn is_host(host: &str) -> bool {
     {
         return host.parse::<Ipv4Addr>().is_ok();
     }
-    host.len() <= 253 && host.strip_suffix('.').unwrap_or(host).split('.').all(label)
+    host.len() <= 253 && host.trim_suffix('.').split('.').all(label)
 }
 
 fn parse_port(text: &str) -> Result<u16, UrlError> {

@@ -1,9 +1,9 @@
 //! Sessions with a real Mosquitto: every transport, both versions, and the ways a broker fails.
 
+use std::assert_matches;
 use std::time::{Duration, Instant};
 
 use crate::common::{Client, DEADLINE, options, start, start_with, will};
-use assert_matches::assert_matches;
 use mqtt::{
     Bytes, Credentials, DisconnectReason, Event, Options, Properties, PublishError, Qos,
     SessionEpoch, TlsFault, TlsFiles, Version, Will,

@@ -1,7 +1,8 @@
 //! How large packets may be: what a broker announces, and what one shows that announces nothing.
 
+use std::assert_matches;
+
 use crate::common::{Client, options, start};
-use assert_matches::assert_matches;
 use mqtt::{Bytes, DisconnectReason, Event, LimitSource, PublishError, Qos};
 use testkit::{Broker, SlowPath, require_mosquitto};
 

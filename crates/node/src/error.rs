@@ -339,8 +339,8 @@ impl std::fmt::Debug for Error {
 }
 
 /// Lets [`RaftNode::elect`](crate::RaftNode::elect) take an [`Mqtt`](crate::Mqtt), whose conversion cannot fail.
-impl From<std::convert::Infallible> for Error {
-    fn from(never: std::convert::Infallible) -> Error {
+impl From<!> for Error {
+    fn from(never: !) -> Error {
         match never {}
     }
 }

@@ -99,7 +99,7 @@ mod windows {
     // A user's folders pass their access list on.
     pub(crate) use std::fs::create_dir_all as create_private_dirs;
 
-    pub(crate) type LocalStream = std::convert::Infallible;
+    pub(crate) type LocalStream = !;
 
     /// Not `APPDATA`, which a roaming profile would copy to other machines.
     pub(crate) fn state_homes() -> impl Iterator<Item = PathBuf> {

@@ -107,7 +107,7 @@ fn is_marked(part: &[u8], mask: u32) -> bool {
 
 fn apply_mask(payload: &mut [u8], mask: u32) {
     if mask != 0 {
-        for word in payload.chunks_exact_mut(4) {
+        for word in payload.as_chunks_mut::<4>().0 {
             for (byte, key) in word.iter_mut().zip(mask.to_le_bytes()) {
                 *byte ^= key;
             }

@@ -3,7 +3,6 @@
 //! Golden bytes in the tests pin the encoding: numbers and meanings stand on disks.
 
 use std::borrow::Cow;
-use std::convert::Infallible;
 
 use minicbor::decode::{Decoder, Error as DecodeError};
 use minicbor::encode::{Encoder, Error as EncodeError};
@@ -47,7 +46,7 @@ impl Record<'_> {
             .expect("memory takes every byte");
     }
 
-    fn try_encode(&self, e: &mut Encoder<&mut Vec<u8>>) -> Result<(), EncodeError<Infallible>> {
+    fn try_encode(&self, e: &mut Encoder<&mut Vec<u8>>) -> Result<(), EncodeError<!>> {
         match self {
             Record::Checkpoint(checkpoint) => {
                 e.array(4)?.u32(CHECKPOINT)?;

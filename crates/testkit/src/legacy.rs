@@ -116,7 +116,7 @@ impl LegacyNode {
 
     /// When to call [`LegacyNode::on_time`] next.
     pub fn deadline(&self) -> Duration {
-        let election = Some(self.election_at).filter(|_| self.state != LegacyState::Leader);
+        let election = (self.state != LegacyState::Leader).then_some(self.election_at);
         let deadlines = [Some(self.presence_at), self.heartbeat_at, election];
         deadlines.into_iter().flatten().min().expect("presence")
     }
@@ -277,7 +277,7 @@ fn parse_int(text: &str) -> f64 {
     let text = text.trim_start_matches(blank);
     let (sign, digits) = match text.strip_prefix('-') {
         Some(rest) => (-1.0, rest),
-        None => (1.0, text.strip_prefix('+').unwrap_or(text)),
+        None => (1.0, text.trim_prefix('+')),
     };
     let end = digits.find(|c: char| !c.is_ascii_digit());
     let digits = &digits[..end.unwrap_or(digits.len())];
@@ -287,7 +287,7 @@ fn parse_int(text: &str) -> f64 {
 /// `parseFloat(text)`: the longest number that it begins with.
 fn parse_float(text: &str) -> f64 {
     let text = text.trim_start_matches(blank);
-    let unsigned = text.strip_prefix(['+', '-']).unwrap_or(text);
+    let unsigned = text.trim_prefix(['+', '-']);
     if unsigned.starts_with("Infinity") {
         let negative = text.starts_with('-');
         return if negative {

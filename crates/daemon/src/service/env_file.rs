@@ -146,7 +146,7 @@ fn seems_to_have_reference(line: &str) -> bool {
 }
 
 fn assignment(line: &str) -> Result<(String, String), String> {
-    let line = line.strip_prefix("export ").unwrap_or(line);
+    let line = line.trim_prefix("export ");
     let (name, value) = line.split_once('=').ok_or("write NAME=VALUE")?;
     let (name, value) = variable(&format!("{}={}", name.trim(), value.trim()))?;
     if !value.starts_with(['"', '\'']) {

@@ -1,6 +1,5 @@
 //! Logs the holders of the claim that this machine waits for.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use raft_over_mqtt::__private::Queue;
@@ -48,7 +47,7 @@ pub(super) async fn name_lock_holders<T>(
     let tell = async {
         let holders = lock_holders(session, name, permits).await;
         tracing::warn!("waiting for lock {name:?}{holders}");
-        std::future::pending::<Infallible>().await
+        std::future::pending::<!>().await
     };
     tokio::select! {
         biased;
@@ -87,7 +86,7 @@ fn owner(entry: &KeyValue) -> Option<&[u8]> {
 
 /// Says which machine holds a lock under this session, once it has done so for a moment: the entries of a lock have no
 /// room for names, and most locks are gone before anyone asks. Never ends.
-pub(super) async fn sign_lock(session: &Session, machine: &str) -> Infallible {
+pub(super) async fn sign_lock(session: &Session, machine: &str) -> ! {
     tokio::time::sleep(SIGN_AFTER).await;
     let put = Action::put_with(
         machine_key(session.lease()),
@@ -112,7 +111,7 @@ struct Winners<'a> {
 }
 
 impl Winners<'_> {
-    async fn follow(&mut self) -> Infallible {
+    async fn follow(&mut self) -> ! {
         loop {
             // The campaign itself reports a cluster that does not answer.
             let Err(_) = self.watch().await;
@@ -120,7 +119,7 @@ impl Winners<'_> {
         }
     }
 
-    async fn watch(&mut self) -> Result<Infallible, Error> {
+    async fn watch(&mut self) -> Result<!, Error> {
         let name = &self.settings.name;
         let range = KeyRange::Prefix(format!("{}{name}/", Queue::Election.root()).into());
         let (mut queue, mut changes) = self.session.kv().list_and_watch(range).await?;

@@ -2,7 +2,9 @@
 
 use std::any::Any;
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::path::PathBuf;
+use std::str::FromStr;
 
 use clap::{Arg, ArgAction, ArgMatches, value_parser};
 use raft_over_mqtt::__private::input;
@@ -82,6 +84,10 @@ impl dyn Field {
     }
 }
 
+fn parse<T: FromStr<Err: Display>>(text: &str) -> Result<T, String> {
+    T::from_str(text).map_err(|error| plain_words(&error.to_string()))
+}
+
 /// Implements [`Value`] for types that have `FromStr`; the closure adjusts the flag.
 macro_rules! parsed {
     ($($($type:ty),+ => $adjust:expr;)*) => {$($(
@@ -92,7 +98,7 @@ macro_rules! parsed {
             }
 
             fn from_variable(text: &str, _: &Setting) -> Result<Option<Self>, String> {
-                text.parse::<$type>().map(Some).map_err(|error| plain_words(&error.to_string()))
+                parse(text).map(Some)
             }
         }
     )+)*};

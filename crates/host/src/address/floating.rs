@@ -1,6 +1,5 @@
 //! The addresses of a service during one claim.
 
-use std::convert::Infallible;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -92,7 +91,7 @@ impl Floating {
 
     /// Keeps the addresses, and reports why neighbours may not reach them. That stops nothing: a lost interface makes the
     /// machine unfit through its requirement, and a conflict would follow the service to any machine.
-    pub async fn keep(&self, candidate: &Candidate) -> Infallible {
+    pub async fn keep(&self, candidate: &Candidate) -> ! {
         let mut trouble = AddressTrouble {
             candidate,
             why: None,

@@ -4,24 +4,28 @@ use std::io;
 use std::net::IpAddr;
 
 use netlink_packet_core::{
-    DecodeError, DefaultNla, Emitable, NLM_F_ACK, NLM_F_CREATE, NLM_F_DUMP, NLM_F_DUMP_INTR,
-    NLM_F_REPLACE, NLM_F_REQUEST, NetlinkDeserializable, NetlinkHeader, NetlinkMessage,
-    NetlinkPayload, NetlinkSerializable, NlasIterator, Parseable,
+    DefaultMessage, DefaultNla, Emitable, NLM_F_ACK, NLM_F_CREATE, NLM_F_DUMP, NLM_F_DUMP_INTR,
+    NLM_F_REPLACE, NLM_F_REQUEST, NetlinkHeader, NetlinkMessage, NetlinkPayload, NlasIterator,
+    Parseable,
 };
 use netlink_packet_route::AddressFamily;
 use netlink_packet_route::address::{
-    AddressAttribute, AddressFlags, AddressMessage, AddressScope, CacheInfo,
+    AddressAttribute, AddressCacheInfo, AddressFlags, AddressMessage, AddressScope,
 };
 use netlink_packet_route::link::LinkHeader;
 use nix::libc::{
     AF_INET, IFLA_AF_SPEC, IFLA_LINK, IFLA_LINK_NETNSID, IFLA_MASTER, IFLA_MTU, IFLA_WIRELESS,
     RTM_DELADDR, RTM_DELLINK, RTM_GETADDR, RTM_GETLINK, RTM_NEWADDR, RTM_NEWLINK, RTM_SETLINK,
+    ifinfomsg,
 };
 use rustix::io::{Errno, retry_on_intr};
 use rustix::net::{SocketFlags, SocketType, socket_with};
 
 use super::lifetime::LONGEST;
 use super::spec::is_in;
+
+/// A message whose payload stays unparsed. The crate's enum of all messages would link all their parsers.
+type Message = NetlinkMessage<DefaultMessage>;
 
 /// An address on an interface.
 #[derive(Clone, Copy, Debug)]
@@ -54,11 +58,11 @@ impl Link {
     /// `None` also for the scans of a wireless adapter, which change nothing.
     fn read(message: &[u8]) -> Option<Link> {
         let header = LinkHeader::parse(message).ok()?;
-        let attributes = message.get(header.buffer_len()..)?;
+        let attributes = message.get(size_of::<ifinfomsg>()..)?;
         let find = |kind| {
             NlasIterator::new(attributes)
-                .map_while(Result::ok)
-                .find(|it| it.kind() == kind)
+                .ok()?
+                .find(|it| it.kind_bare() == kind)
         };
         let number = |kind| Some(u32::from_ne_bytes(*find(kind)?.value().first_chunk()?));
         find(IFLA_WIRELESS).is_none().then(|| Link {
@@ -78,13 +82,13 @@ pub(super) enum Notification {
 
 /// `None` for one that changes nothing, such as the refresh of a floating address.
 pub(super) fn notification(datagram: &[u8]) -> io::Result<Option<Notification>> {
-    let message = NetlinkMessage::<Message>::deserialize(datagram).map_err(io::Error::other)?;
-    let NetlinkPayload::InnerMessage(Message(kind, bytes)) = message.payload else {
+    let message = Message::deserialize(datagram).map_err(io::Error::other)?;
+    let NetlinkPayload::InnerMessage(message) = message.payload else {
         return Ok(None);
     };
-    let assigned = || Assigned::read(&AddressMessage::parse(&bytes[..]).ok()?);
-    Ok(match kind {
-        RTM_NEWLINK | RTM_DELLINK => Link::read(&bytes).map(Notification::Link),
+    let assigned = || Assigned::read(&AddressMessage::parse(message.payload()).ok()?);
+    Ok(match message.message_type() {
+        RTM_NEWLINK | RTM_DELLINK => Link::read(message.payload()).map(Notification::Link),
         RTM_NEWADDR if assigned().is_some_and(|it| it.is_floating()) => None,
         _ => Some(Notification::Address),
     })
@@ -98,7 +102,7 @@ pub(super) fn links() -> io::Result<Vec<Link>> {
 
 fn dump(kind: u16, header: &impl Emitable) -> io::Result<Vec<Vec<u8>>> {
     loop {
-        match request(kind, NLM_F_DUMP, emit(header)) {
+        match request(kind, NLM_F_DUMP, emit(header)?) {
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
             listed => return listed,
         }
@@ -130,20 +134,18 @@ pub(super) fn promote_secondaries(interface: u32) -> io::Result<()> {
     ];
     let setting = nested
         .into_iter()
-        .fold(1u32.to_ne_bytes().to_vec(), |value, kind| {
-            emit(&DefaultNla::new(kind, value))
-        });
-    let header = LinkHeader {
-        index: interface,
-        ..LinkHeader::default()
-    };
-    request(RTM_SETLINK, NLM_F_ACK, [emit(&header), setting].concat()).map(drop)
+        .try_fold(1u32.to_ne_bytes().to_vec(), |value, kind| {
+            emit(&[DefaultNla::new(kind, value)])
+        })?;
+    let mut header = LinkHeader::default();
+    header.index = interface;
+    request(RTM_SETLINK, NLM_F_ACK, [emit(&header)?, setting].concat()).map(drop)
 }
 
-pub(super) fn emit(part: &impl Emitable) -> Vec<u8> {
-    let mut bytes = vec![0; part.buffer_len()];
-    part.emit(&mut bytes);
-    bytes
+pub(super) fn emit(part: &impl Emitable) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    part.emit(&mut bytes).map_err(io::Error::other)?;
+    Ok(bytes)
 }
 
 impl Assigned {
@@ -163,16 +165,19 @@ impl Assigned {
 
     /// Adds it, or resets its lifetime. Fails with `TimedOut` unless `is_safe` holds just before the request is sent.
     pub(super) fn add(self, is_safe: impl Fn() -> bool) -> io::Result<()> {
-        let (mut message, mut lifetimes, mut flags) =
-            (self.message(), CacheInfo::default(), AddressFlags::empty());
+        let (mut message, mut lifetimes, mut flags) = (
+            self.message(),
+            AddressCacheInfo::default(),
+            AddressFlags::empty(),
+        );
         lifetimes.ifa_valid = self.seconds;
         match self.ip {
             IpAddr::V4(_) => lifetimes.ifa_preferred = self.seconds,
             // It is never preferred, so the connection to the broker does not start from it. Without duplicate detection
             // the program can bind it at once.
-            IpAddr::V6(_) => flags = AddressFlags::Nodad,
+            IpAddr::V6(_) => flags = AddressFlags::NoDad,
         }
-        flags.set(AddressFlags::Noprefixroute, !self.has_route);
+        flags.set(AddressFlags::NoPrefixRoute, !self.has_route);
         message.attributes.extend([
             AddressAttribute::CacheInfo(lifetimes),
             AddressAttribute::Flags(flags),
@@ -181,14 +186,14 @@ impl Assigned {
             is_safe,
             RTM_NEWADDR,
             NLM_F_ACK | NLM_F_CREATE | NLM_F_REPLACE,
-            emit(&message),
+            emit(&message)?,
         )
         .map(drop)
     }
 
     /// Succeeds also if the address or its interface is gone.
     pub(super) fn remove(self) -> io::Result<()> {
-        match request(RTM_DELADDR, NLM_F_ACK, emit(&self.message())) {
+        match request(RTM_DELADDR, NLM_F_ACK, emit(&self.message())?) {
             Err(error)
                 if matches!(
                     Errno::from_io_error(&error),
@@ -233,7 +238,7 @@ impl Assigned {
             prefix: message.header.prefix_len,
             interface: message.header.index,
             seconds,
-            has_route: !flags.contains(AddressFlags::Noprefixroute),
+            has_route: !flags.contains(AddressFlags::NoPrefixRoute),
             is_global: message.header.scope == AddressScope::Universe,
             is_tentative: flags.contains(AddressFlags::Tentative),
         })
@@ -259,24 +264,21 @@ fn request_if(
         SocketFlags::CLOEXEC,
         None,
     )?;
-    let mut request = NetlinkMessage::new(
-        NetlinkHeader::default(),
-        NetlinkPayload::InnerMessage(Message(kind, message)),
-    );
-    request.header.flags = NLM_F_REQUEST | flags;
-    request.finalize();
+    let header = NetlinkHeader::new(NLM_F_REQUEST | flags, 0, 0);
+    let bytes = emit(&Message::new(
+        header,
+        DefaultMessage::new(kind, message).into(),
+    ))?;
     let (mut buffer, mut found) = (vec![0; 32 << 10], Vec::new());
-    request.serialize(&mut buffer[..request.buffer_len()]);
-    let bytes = &buffer[..request.buffer_len()];
     retry_on_intr(|| match is_safe() {
-        true => rustix::io::write(&socket, bytes),
+        true => rustix::io::write(&socket, &bytes),
         false => Err(Errno::TIMEDOUT),
     })?;
     loop {
         let length = retry_on_intr(|| rustix::io::read(&socket, &mut buffer[..]))?;
         let mut rest = &buffer[..length];
         while !rest.is_empty() {
-            let answer = NetlinkMessage::<Message>::deserialize(rest).map_err(io::Error::other)?;
+            let answer = Message::deserialize(rest).map_err(io::Error::other)?;
             rest = rest
                 .get((answer.header.length as usize).next_multiple_of(4)..)
                 .unwrap_or_default();
@@ -284,35 +286,10 @@ fn request_if(
                 _ if answer.header.flags & NLM_F_DUMP_INTR != 0 => {
                     return Err(io::ErrorKind::Interrupted.into());
                 }
-                NetlinkPayload::InnerMessage(Message(_, bytes)) => found.push(bytes),
-                NetlinkPayload::Error(error) if error.code.is_some() => return Err(error.to_io()),
+                NetlinkPayload::InnerMessage(message) => found.push(message.payload().to_vec()),
+                NetlinkPayload::Error(error) if !error.is_ack() => return Err(error.to_io()),
                 _ => return Ok(found),
             }
         }
-    }
-}
-
-/// The type and the bytes of a message. The crate's enum of all messages would link all their parsers.
-struct Message(u16, Vec<u8>);
-
-impl NetlinkSerializable for Message {
-    fn message_type(&self) -> u16 {
-        self.0
-    }
-
-    fn buffer_len(&self) -> usize {
-        self.1.len()
-    }
-
-    fn serialize(&self, buffer: &mut [u8]) {
-        buffer.copy_from_slice(&self.1);
-    }
-}
-
-impl NetlinkDeserializable for Message {
-    type Error = DecodeError;
-
-    fn deserialize(header: &NetlinkHeader, payload: &[u8]) -> Result<Message, DecodeError> {
-        Ok(Message(header.message_type, payload.to_vec()))
     }
 }

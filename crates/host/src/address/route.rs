@@ -22,7 +22,7 @@ const RTA_EXPIRES: u16 = 23;
 /// Adds the route for the lifetime of the address, or prolongs it.
 pub(super) fn add(address: Assigned) -> io::Result<()> {
     let numbers = [(RTA_PRIORITY, METRIC), (RTA_EXPIRES, address.seconds)];
-    let Some(message) = message(address, &numbers) else {
+    let Some(message) = message(address, &numbers)? else {
         return Ok(());
     };
     match request(RTM_NEWROUTE, NLM_F_ACK | NLM_F_CREATE, message) {
@@ -41,21 +41,21 @@ pub(super) fn add(address: Assigned) -> io::Result<()> {
 
 /// Removes the route, and the one that the kernel keeps for ever when the machine's own address goes before the floating one.
 pub(crate) fn remove(address: Assigned) {
-    while message(address, &[])
-        .is_some_and(|message| request(RTM_DELROUTE, NLM_F_ACK, message).is_ok())
+    while let Ok(Some(message)) = message(address, &[])
+        && request(RTM_DELROUTE, NLM_F_ACK, message).is_ok()
     {}
 }
 
 /// `None` for IPv4, where a route comes and goes with its address.
-fn message(address: Assigned, numbers: &[(u16, u32)]) -> Option<Vec<u8>> {
+fn message(address: Assigned, numbers: &[(u16, u32)]) -> io::Result<Option<Vec<u8>>> {
     let IpAddr::V6(ip) = address.ip else {
-        return None;
+        return Ok(None);
     };
     let kind = [RT_TABLE_MAIN, RTPROT_KERNEL, RT_SCOPE_UNIVERSE, RTN_UNICAST];
-    let mut message = [[AF_INET6 as u8, address.prefix, 0, 0], kind, [0; 4]].concat();
-    message.extend(emit(&DefaultNla::new(RTA_DST, ip.octets().to_vec())));
+    let header = [[AF_INET6 as u8, address.prefix, 0, 0], kind, [0; 4]].concat();
+    let mut attributes = vec![DefaultNla::new(RTA_DST, ip.octets().to_vec())];
     for (kind, number) in [(RTA_OIF, address.interface)].iter().chain(numbers) {
-        message.extend(emit(&DefaultNla::new(*kind, number.to_ne_bytes().to_vec())));
+        attributes.push(DefaultNla::new(*kind, number.to_ne_bytes().to_vec()));
     }
-    Some(message)
+    Ok(Some([header, emit(&attributes)?].concat()))
 }

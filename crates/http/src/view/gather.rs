@@ -2,7 +2,6 @@
 //! state, and by asking the leader and the nodes now and then.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::future::Future;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -162,7 +161,7 @@ impl Gatherer {
 
     /// Follows the services while no page is open, so that one that is opened during an outage can name them. A node's
     /// watches cost no messages; a witness has none.
-    async fn remember_services(&mut self) -> Infallible {
+    async fn remember_services(&mut self) -> ! {
         if let Source::Node { node, .. } = self.source.clone() {
             let (sender, mut news) = mpsc::channel(NEWS);
             let kv = self.source.cluster().kv();

@@ -307,7 +307,7 @@ impl Legacy {
     pub fn next_deadline(&self) -> Option<Time> {
         let publishing = self.may_publish();
         let deadlines = [
-            Some(self.beat_at).filter(|_| publishing && self.has_fleet()),
+            (publishing && self.has_fleet()).then_some(self.beat_at),
             self.challenge.map(|c| c.at).filter(|_| publishing),
             self.forget_at,
             self.unruly.map(|unruly| unruly.at + QUIET),

@@ -464,9 +464,7 @@ fn check(object: &Value, keys: Keys) -> Result<(), String> {
             .iter()
             .find(|(known, ..)| known == key)
             .ok_or(format!("extra keys not allowed: {key}"))?;
-        fits(value, *kind)
-            .then_some(())
-            .ok_or(format!("{key}: {value}"))?;
+        fits(value, *kind).ok_or(format!("{key}: {value}"))?;
     }
     let missing = keys
         .iter()
@@ -508,9 +506,7 @@ fn check_device(payload: &Value) -> Result<(), String> {
     check(&payload["device"], DEVICE_INFO)?;
     check(&payload["origin"], ORIGIN)?;
     let mode = &payload["availability_mode"];
-    fits(mode, Kind::OneOf(&["all", "any", "latest"]))
-        .then_some(())
-        .ok_or("availability_mode")?;
+    fits(mode, Kind::OneOf(&["all", "any", "latest"])).ok_or("availability_mode")?;
     for topic in payload["availability"].as_array().ok_or("availability")? {
         check(topic, AVAILABILITY)?;
     }

@@ -235,7 +235,6 @@ pub(crate) async fn observers(
         prefix,
         cluster,
         keys,
-        timeout: _,
         ..
     } = connection;
     let ended = watch_stdin();

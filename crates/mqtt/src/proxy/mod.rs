@@ -72,7 +72,7 @@ impl FromStr for ProxyUrl {
         if !scheme.eq_ignore_ascii_case("http") {
             return Err(ProxyError::Scheme);
         }
-        let rest = rest.strip_suffix('/').unwrap_or(rest);
+        let rest = rest.trim_suffix('/');
         let (user, host) = rest.rsplit_once('@').unwrap_or(("", rest));
         if user.contains('/') {
             return Err(ProxyError::Credentials);

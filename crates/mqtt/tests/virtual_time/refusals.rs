@@ -1,6 +1,7 @@
 //! What a refusal costs, and retained messages that are sent again.
 
-use assert_matches::assert_matches;
+use std::assert_matches;
+
 use mqtt::{Event, Publisher, Qos};
 
 use crate::common::{Client, start};

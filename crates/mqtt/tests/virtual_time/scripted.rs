@@ -1,10 +1,10 @@
 //! Sessions with a scripted broker: what Mosquitto never does, or does only on a bad day.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use crate::common::{DEADLINE, options, start, start_with, will};
 use crate::played::Played;
-use assert_matches::assert_matches;
 use mqtt::{DisconnectReason, Event, Options, SessionEpoch, SessionSetup, Version};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 

@@ -43,7 +43,6 @@ mod timeouts;
 mod wills;
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::path::Path;
 use std::time::Duration;
 
@@ -275,11 +274,11 @@ impl Doctor {
 
     // Few programs run the doctor, and with `inline` only those compile its futures.
     #[inline]
-    fn examining(self, stopped: oneshot::Receiver<Infallible>) -> Boxed<'static, Result<Report>> {
+    fn examining(self, stopped: oneshot::Receiver<!>) -> Boxed<'static, Result<Report>> {
         Box::pin(self.examine_before(stopped))
     }
 
-    async fn examine_before(self, stopped: oneshot::Receiver<Infallible>) -> Result<Report> {
+    async fn examine_before(self, stopped: oneshot::Receiver<!>) -> Result<Report> {
         let me = checked("node id", &self.id)?;
         let cluster = checked("cluster", &self.cluster)?;
         for voter in &self.voters {
@@ -387,7 +386,7 @@ impl From<Error> for End {
 type Step<T> = std::result::Result<T, End>;
 
 impl Examination {
-    async fn run(&mut self, stopped: oneshot::Receiver<Infallible>) -> Result<()> {
+    async fn run(&mut self, stopped: oneshot::Receiver<!>) -> Result<()> {
         let examined = tokio::select! {
             examined = self.examine() => examined,
             Err(_) = stopped => Err(End::Interrupted),

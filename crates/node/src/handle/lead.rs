@@ -260,7 +260,7 @@ mod tests {
     fn only_the_err_of_a_result_is_a_failure() {
         type Boxed = Box<dyn std::error::Error>;
         assert!(is_err(&Err::<(), Boxed>("no port".into())));
-        assert!(is_err(&Err::<std::convert::Infallible, u8>(0)));
+        assert!(is_err(&Err::<!, u8>(0)));
         assert!(is_err(&Err::<String, _>(Error::Closed)));
         assert!(!is_err(&Ok::<_, Boxed>(1)));
         assert!(!is_err(&Ok::<_, ()>(Err::<(), ()>(()))));

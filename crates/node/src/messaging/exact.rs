@@ -239,9 +239,7 @@ async fn read_stamp(
 /// Waits until the broker has accepted all publishes so far.
 pub(super) async fn settled(out: &Output) -> Result<()> {
     let is_settled = out.publisher().settled().await && out.is_active();
-    is_settled
-        .then_some(())
-        .ok_or(MessagingError::Interrupted.into())
+    is_settled.ok_or(MessagingError::Interrupted.into())
 }
 
 /// Waits until the broker has processed all that was sent, and all that it sent before has arrived.
@@ -250,7 +248,5 @@ pub(super) async fn round_trip(consumer: &Consumer, out: &Output) -> Result<()> 
     out.publisher()
         .unsubscribe_inherited(vec![consumer.topic(STAMP)]);
     let is_answered = out.publisher().flushed_unless_ended().await;
-    is_answered
-        .then_some(())
-        .ok_or(MessagingError::Interrupted.into())
+    is_answered.ok_or(MessagingError::Interrupted.into())
 }

@@ -59,10 +59,7 @@ fn without_group(filter: &str) -> &str {
     let shared = filter
         .strip_prefix("$share/")
         .and_then(|rest| rest.split_once('/'));
-    shared.map_or(
-        filter.strip_prefix("$queue/").unwrap_or(filter),
-        |(_, filter)| filter,
-    )
+    shared.map_or(filter.trim_prefix("$queue/"), |(_, filter)| filter)
 }
 
 #[cfg(test)]

@@ -1,6 +1,5 @@
 //! One connection of an [`Inbox`](super::inbox::Inbox): its settings, its start, and the waits for its events.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -66,7 +65,7 @@ pub(super) async fn until_connected(consumer: &Consumer, events: &mut Events) ->
 }
 
 /// Reports and backs off if connecting takes long, although the node itself reaches the broker.
-pub(super) async fn report_unreachable(consumer: &Consumer) -> Infallible {
+pub(super) async fn report_unreachable(consumer: &Consumer) -> ! {
     let node = &consumer.node;
     loop {
         let limit = CONNECT_LIMIT.max(CONNECT_COMMITS * node.kv().commit_time());

@@ -161,7 +161,7 @@ impl CandidateTask {
         }
     }
 
-    async fn follow(&mut self) -> Result<std::convert::Infallible> {
+    async fn follow(&mut self) -> Result<!> {
         loop {
             let view = self.feed.keys.view(&self.name);
             self.reserver

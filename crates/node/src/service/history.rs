@@ -1,6 +1,5 @@
 //! The history of services: storing a candidate's notes, reading the events, and following them.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use replica::{Condition, KeyEvent, KeyRange, RangeRequest, Target, Value};
@@ -76,7 +75,7 @@ impl Kv {
 }
 
 /// Stores a candidate's notes when they are due. It has requests of its own, so that no decision waits for it.
-pub(super) async fn keep(kv: &Kv, name: &str, shared: &Shared) -> Infallible {
+pub(super) async fn keep(kv: &Kv, name: &str, shared: &Shared) -> ! {
     let mut pause = FIRST_RETRY;
     loop {
         let due = shared.machine().placement().notes_due();

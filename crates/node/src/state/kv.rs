@@ -147,7 +147,7 @@ impl Asks {
             },
             Asks::Client(client) => client.send(ask).await.is_ok(),
         };
-        sent.then_some(()).ok_or(Error::Closed)
+        sent.ok_or(Error::Closed)
     }
 
     async fn watch(self, range: KeyRange, from: Cursor, cluster: Option<u64>) -> Result<Watched> {

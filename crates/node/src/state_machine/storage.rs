@@ -248,7 +248,7 @@ impl Upload<'_> {
         let held = Condition::equal(self.storage.lock(), Target::Lease(self.session.lease()));
         let conditions: Vec<_> = also.into_iter().chain([held]).collect();
         let done = self.session.kv().act(conditions, actions).await?;
-        done.succeeded.then_some(()).ok_or(Error::NoSuchLease)
+        done.succeeded.ok_or(Error::NoSuchLease)
     }
 }
 

@@ -1,7 +1,6 @@
 //! The background task of an open state machine. It runs three loops: one applies the log, one appends this process's
 //! commands a batch at a time, and one writes snapshots.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -96,7 +95,7 @@ impl<M: StateMachine> Task<M> {
 
     // Applying the log.
 
-    async fn follow(&self, mut log: Watch) -> Result<Infallible> {
+    async fn follow(&self, mut log: Watch) -> Result<!> {
         loop {
             match self.storage.next_change(&mut log).await? {
                 Change::Batch(batch) => self.apply(batch.created, &batch.value)?,
@@ -146,7 +145,7 @@ impl<M: StateMachine> Task<M> {
 
     // Appending commands.
 
-    async fn write(&self, mut requests: mpsc::Receiver<Request>) -> Result<Infallible> {
+    async fn write(&self, mut requests: mpsc::Receiver<Request>) -> Result<!> {
         let (mut number, mut left_over) = (0, None);
         loop {
             let first = match left_over.take() {
@@ -266,7 +265,7 @@ impl<M: StateMachine> Task<M> {
 
     // Snapshots.
 
-    async fn keep_trimmed(&self) -> Result<Infallible> {
+    async fn keep_trimmed(&self) -> Result<!> {
         loop {
             self.snapshot_due.notified().await;
             match self.save_snapshot().await {

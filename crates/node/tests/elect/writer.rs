@@ -68,7 +68,7 @@ async fn journal(node: &RaftNode) -> Result<&Replicated<Journal>> {
 async fn keep_writing(node: RaftNode) {
     let (id, mut pace) = (testkit::Rng::new().u32(..), tokio::time::interval(PACE));
     pace.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-    for count in 0.. {
+    for count in 0..u64::MAX {
         pace.tick().await;
         let word = format!("w{id:x}-{count}.");
         let result = match count % 2 {

@@ -546,7 +546,7 @@ impl Stage {
             any = true;
             self.perform(key, effects);
         }
-        any.then_some(()).ok_or("nothing is being written".into())
+        any.ok_or("nothing is being written".into())
     }
 
     fn crash(&mut self, arguments: &Arguments<'_>) -> Outcome {

@@ -437,7 +437,7 @@ impl SplitBrain {
         let contact = self.contact.as_ref().filter(|it| !it.is_opposed)?;
         let at = contact.confirmed?;
         let at = Time(at.0 - at.0 % RESTART_RESOLUTION_MICROS);
-        Some((at, at + contact.longest_gap(node))).filter(|_| !self.has_foreign_nodes())
+        (!self.has_foreign_nodes()).then(|| (at, at + contact.longest_gap(node)))
     }
 
     pub(crate) fn inherit_right(&mut self, (at, until): (Time, Time), now: Time) {

@@ -67,6 +67,6 @@ impl Delays {
 }
 
 pub(super) fn sender(topic: &str) -> &str {
-    let topic = topic.strip_suffix("/status").unwrap_or(topic);
+    let topic = topic.trim_suffix("/status");
     topic.rsplit('/').next().unwrap_or_default()
 }

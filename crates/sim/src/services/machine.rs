@@ -415,7 +415,7 @@ impl Machine {
         let Candidacy {
             machine, priority, ..
         } = &self.candidacy;
-        let record = Some(placement.record()).filter(|_| !self.is_old);
+        let record = (!self.is_old).then(|| placement.record());
         if let Some(record) = record.filter(|record| session.published.as_ref() != Some(record)) {
             cluster.put_json(
                 ServiceKey::Candidate(session.lease),

@@ -288,7 +288,7 @@ impl State {
             4 => KeyRange::Prefix(Bytes::from("s/k")),
             _ => {
                 let (from, to) = (self.draw_key(), self.draw_key());
-                let to = Some(Value(to)).filter(|_| self.rng.chance(0.8));
+                let to = self.rng.chance(0.8).then_some(Value(to));
                 KeyRange::Interval { from, to }
             }
         }

@@ -102,7 +102,7 @@ pub fn comparable(text: &str, in_any_order: bool) -> Vec<String> {
         if line.starts_with("id: ") {
             return "id".to_owned();
         }
-        let json = line.strip_prefix("data: ").unwrap_or(line);
+        let json = line.trim_prefix("data: ");
         match serde_json::from_str::<Value>(json) {
             Ok(mut json) => {
                 generalise(&mut json);

@@ -47,7 +47,7 @@ impl KindArgs {
 /// The full name of a service of systemd. No pattern, and nothing that a unit file would take for syntax.
 fn unit(name: &str) -> Result<String, String> {
     let is_allowed = |c: char| c.is_ascii_alphanumeric() || ":-_.\\@".contains(c);
-    let stem = name.strip_suffix(".service").unwrap_or(name);
+    let stem = name.trim_suffix(".service");
     let others = [
         "socket", "timer", "target", "mount", "path", "scope", "slice",
     ];

@@ -1,6 +1,5 @@
 //! Holding the claim: telling the supervisor how long it lasts, giving way, and a program that outlasts it.
 
-use std::convert::Infallible;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use raft_over_mqtt::Error;
@@ -84,7 +83,7 @@ impl Task {
             self.check_ttl();
             tokio::select! {
                 _ = changes.changed() => {}
-                () = if_any(attached.as_mut().map(Attached::ready)), if !is_ready => is_ready = true,
+                _ = if_any(attached.as_mut().map(Attached::ready)), if !is_ready => is_ready = true,
                 () = held.ended() => {}
                 () = &mut taken_away => {
                     has_expired = false;
@@ -162,7 +161,7 @@ impl Task {
 }
 
 /// Logs when a program that was left running in an outage has to end.
-pub(super) async fn log_superseded(candidate: Option<Candidate>) -> Infallible {
+pub(super) async fn log_superseded(candidate: Option<Candidate>) -> ! {
     while let Some(candidate) = &candidate {
         candidate.superseded().await;
         tracing::warn!(

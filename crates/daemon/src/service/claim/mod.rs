@@ -220,7 +220,7 @@ impl Task {
             let taken = match self.patience {
                 None => tokio::select! {
                     taken = self.take(&mut contender) => taken,
-                    Some(never) = async { Some(resources.as_ref()?.stand_by().await) } => match never {},
+                    Some(never) = if_any(resources.as_deref().map(Resources::stand_by)) => match never {},
                 },
                 Some(patience) => {
                     let taken = tokio::time::timeout(patience.left(), self.take(&mut contender));
@@ -328,7 +328,7 @@ impl Task {
         let is_connected = self.contact.cluster().broker_fault().is_none();
         let since = self.silent_since.take().unwrap_or_else(Instant::now);
         let is_over = since.elapsed() >= SILENT;
-        self.silent_since = Some(since).filter(|_| is_connected && !is_over);
+        self.silent_since = (is_connected && !is_over).then_some(since);
         is_connected && is_over
     }
 

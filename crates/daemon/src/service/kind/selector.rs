@@ -156,7 +156,7 @@ pub(super) fn of_command(words: &[&str], dir: &Path, variables: &Variables) -> V
         "docker" | "podman" => (program, of_engine(rest, dir, variables)),
         "docker-compose" | "podman-compose" => {
             // Docker passes its own arguments on to the plugin.
-            let rest = rest.strip_prefix(&["compose"]).unwrap_or(rest);
+            let rest = rest.trim_prefix(&["compose"]);
             (
                 program.trim_end_matches("-compose"),
                 Vec::from_iter(of_compose(rest, dir, variables)),
@@ -226,11 +226,7 @@ pub(crate) fn instead_of_docker(words: &[String], name: &str) -> Option<(&'stati
             lines,
         ))
     };
-    match (
-        base_name(program),
-        verb.strip_prefix(&["container"]).unwrap_or(verb),
-        rest,
-    ) {
+    match (base_name(program), verb.trim_prefix(&["container"]), rest) {
         ("docker", ["run", rest @ ..], _) => {
             let (options, image) = split_options(rest, |name| !is_listed(RUN_SWITCHES, name));
             let own_name = options.values("--name").next();
@@ -289,7 +285,7 @@ pub(super) fn parse_variables<'a>(lines: impl Iterator<Item = &'a str>) -> Varia
 
 fn of_engine(words: &[&str], dir: &Path, variables: &Variables) -> Vec<Target> {
     let (options, words) = split_options(words, |name| !is_listed(RUN_SWITCHES, name));
-    match words.strip_prefix(&["container"]).unwrap_or(words) {
+    match words.trim_prefix(&["container"]) {
         _ if options.is_remote() => Vec::new(),
         ["compose", rest @ ..] => Vec::from_iter(of_compose(rest, dir, variables)),
         ["run", rest @ ..] => Vec::from_iter(of_run(rest)),

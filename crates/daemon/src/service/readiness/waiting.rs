@@ -1,7 +1,5 @@
 //! A section whose service cannot be set up stands as an unfit candidate, so that it is listed with its reason.
 
-use std::convert::Infallible;
-
 use raft_over_mqtt::coordination::{Progress, Session};
 use raft_over_mqtt::service::Candidate;
 use tokio::time::{sleep, timeout};
@@ -68,7 +66,7 @@ async fn stand(
     connection: &Connection,
     candidate: &Candidate,
     session: &mut Option<Session>,
-) -> Result<Infallible, Failure> {
+) -> Result<!, Failure> {
     let contact = Contact::through_client(connection, settings).await?;
     let contender = contact
         .kv()

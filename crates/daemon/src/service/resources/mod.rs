@@ -11,7 +11,6 @@
 
 mod pause;
 
-use std::convert::Infallible;
 use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
@@ -109,9 +108,9 @@ impl Resources {
     }
 
     /// Keeps a standby's files ready.
-    pub(super) async fn stand_by(&self) -> Infallible {
+    pub(super) async fn stand_by(&self) -> ! {
         let Some(files) = &self.files else {
-            return pending().await;
+            pending().await
         };
         let (mut files, mut outage) = (files.lock().await, Outage::default());
         tokio::select! {
@@ -229,7 +228,7 @@ impl Resources {
         }
     }
 
-    async fn keep_copying(&self, files: &mut SyncedDir, fence: &Fence) -> Infallible {
+    async fn keep_copying(&self, files: &mut SyncedDir, fence: &Fence) -> ! {
         let program = Processes {
             activity: self.activity.clone(),
             members: super::kind::Members::of(&self.settings.kind),
@@ -273,8 +272,6 @@ impl Resources {
 }
 
 /// Awaits a future, if there is one.
-pub(super) async fn if_any<F: Future>(future: Option<F>) {
-    if let Some(future) = future {
-        future.await;
-    }
+pub(super) async fn if_any<F: Future>(future: Option<F>) -> Option<F::Output> {
+    Some(future?.await)
 }

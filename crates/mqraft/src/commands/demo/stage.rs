@@ -472,7 +472,7 @@ async fn follow_presence(kv: Kv, online: watch::Sender<Vec<String>>) {
 }
 
 async fn write_all_the_time(writer: Arc<Mutex<Kv>>) {
-    for number in 1_u64.. {
+    for number in 1..=u64::MAX {
         // A write that fails is tried again as the next one.
         let _ = writer
             .lock()

@@ -102,7 +102,7 @@ impl MqttApi {
         if !is_asked {
             return;
         }
-        for leadership in 1_u64.. {
+        for leadership in 1..=u64::MAX {
             until(&mut status, leads).await;
             self.lead(leadership, &mut status, &mut told).await;
             if self.own.is_only() {

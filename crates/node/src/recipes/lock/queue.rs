@@ -244,7 +244,7 @@ impl Place {
             waited = waiting => waited?,
             () = session.ended() => return Err(Error::NoSuchLease),
         }
-        session.is_alive().then_some(()).ok_or(Error::NoSuchLease)
+        session.is_alive().ok_or(Error::NoSuchLease)
     }
 
     /// Waits for the last `permits` contenders before it: while all of them stay, it cannot be among the first.

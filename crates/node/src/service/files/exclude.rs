@@ -27,7 +27,7 @@ impl FromStr for ExcludePattern {
     fn from_str(text: &str) -> Result<ExcludePattern, String> {
         const REMEDY: &str =
             "write a pattern relative to the directory, as in *.log, log/ or /cache";
-        let path = text.strip_prefix('!').unwrap_or(text).trim_end_matches('/');
+        let path = text.trim_prefix('!').trim_end_matches('/');
         if path.is_empty() || path.split('/').any(|name| name == "..") {
             return Err(REMEDY.to_owned());
         }

@@ -352,7 +352,7 @@ impl Evidence<'_> {
         }
         let has_the_copy =
             local.is_unsaved || custody.is_presumed || self.against_copy() == Takeover::Keep;
-        has_the_copy.then_some(()).ok_or(Wait::Unproven)
+        has_the_copy.ok_or(Wait::Unproven)
     }
 
     /// Decides where the copy is good enough.

@@ -16,6 +16,7 @@ use std::sync::Arc;
 use mqtt::broker::EmbeddedBroker;
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
+use tokio_rustls::rustls::crypto::ring;
 use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use tokio_rustls::rustls::server::WebPkiClientVerifier;
@@ -77,14 +78,19 @@ impl Arguments {
 
 fn acceptor(certificate: &str, key: &str, client_ca: Option<String>) -> TlsAcceptor {
     let read = |path: &str| CertificateDer::from_pem_file(path).expect("a certificate");
+    #[expect(deprecated, reason = "the product uses ring too")]
+    let provider = Arc::new(ring::default_provider());
     let clients = client_ca.map_or_else(WebPkiClientVerifier::no_client_auth, |ca| {
         let mut roots = RootCertStore::empty();
         roots.add(read(&ca)).expect("an authority");
-        let verifier = WebPkiClientVerifier::builder(roots.into()).build();
+        let verifier =
+            WebPkiClientVerifier::builder_with_provider(roots.into(), provider.clone()).build();
         verifier.expect("a verifier")
     });
     let key = PrivateKeyDer::from_pem_file(key).expect("a key");
-    let config = ServerConfig::builder()
+    let config = ServerConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()
+        .expect("ring supports them")
         .with_client_cert_verifier(clients)
         .with_single_cert(vec![read(certificate)], key);
     Arc::new(config.expect("the certificate's key")).into()

@@ -169,7 +169,7 @@ impl Unit {
 
     /// The unit's name without the characters that mean something in a unit file or in the name of another unit.
     fn stem(&self) -> String {
-        let stem = self.name.strip_suffix(".service").unwrap_or(&self.name);
+        let stem = self.name.trim_suffix(".service");
         stem.replace('@', "_at_").replace('\\', "_")
     }
 

@@ -2,7 +2,6 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
 use host::process::program::must_exist;
@@ -168,12 +167,12 @@ impl Run<'_> {
             && self.list_containers().await == 0
     }
 
-    async fn follow_clients(&self) -> Infallible {
+    async fn follow_clients(&self) -> ! {
         if ENGINES
             .iter()
             .all(|engine| must_exist(&[engine.into()]).is_err())
         {
-            return std::future::pending().await;
+            std::future::pending().await
         }
         let (begun, mut scanner) = (Instant::now(), ClientScanner::default());
         loop {
@@ -199,7 +198,7 @@ impl Run<'_> {
     }
 
     /// Keeps the ids current, by which containers are ended without their engine.
-    async fn follow_containers(&self) -> Infallible {
+    async fn follow_containers(&self) -> ! {
         let mut pause = LIST_IN_CHANGE;
         loop {
             let before = self.record.borrow().clone();

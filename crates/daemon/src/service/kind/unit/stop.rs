@@ -74,7 +74,7 @@ impl Unit {
                     && !record.containers.is_empty()
                     && cgroup::processes(record.units.iter().chain(&record.containers)).is_empty()
             };
-            killed.unwrap_or_else(|_| is_gone().then_some(()).ok_or(left))?;
+            killed.unwrap_or_else(|_| is_gone().ok_or(left))?;
         }
         if let Some(why) = show(&record.opaque)
             .await?

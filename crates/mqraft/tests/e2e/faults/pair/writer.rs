@@ -30,7 +30,7 @@ fn writer() {
         let client = Client::connect(mqtt, "raft", "default", keys, PATIENCE).await;
         let client = client.expect("a broker");
         let kv = client.kv().with_timeout(Duration::from_secs(1));
-        for number in 0_u64.. {
+        for number in 0..u64::MAX {
             let line = format!("key-{number}\n");
             if kv.put(line.trim_end().to_owned(), "v").await.is_ok() {
                 acknowledged.write_all(line.as_bytes()).expect("room");

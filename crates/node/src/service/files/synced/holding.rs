@@ -1,6 +1,5 @@
 //! The holder: it stores each change in time, or else records that the copy is behind.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -43,7 +42,7 @@ impl SyncedDir {
         fence: &Fence,
         program: Arc<dyn Program>,
         mut report: impl FnMut(Option<String>),
-    ) -> Infallible {
+    ) -> ! {
         let key = ServiceKey::Excludes.of(&self.service);
         let mut patterns = Box::pin(next_record(cluster, &key, 0));
         let first_file_due = clock::now() + FIRST_FILE;
@@ -95,9 +94,9 @@ impl SyncedDir {
 
     /// Records in the directory that it is newer than the copy, so that this is known even after a power cut. Run this
     /// while the program keeps running after its claim has ended.
-    pub async fn outlast_claim(&mut self) -> Infallible {
+    pub async fn outlast_claim(&mut self) -> ! {
         let Some(custodian) = &mut self.custodian else {
-            return std::future::pending().await;
+            std::future::pending().await
         };
         clock::sleep_until(custodian.pace.due()).await;
         loop {

@@ -1,7 +1,6 @@
 //! A standby: it holds the changes in memory, and knows whether it could take over.
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -63,7 +62,7 @@ impl SyncedDir {
     ///
     /// # Errors
     /// See [`SyncedDir::take_over`].
-    pub async fn follow(&mut self, cluster: &Cluster) -> Result<Infallible> {
+    pub async fn follow(&mut self, cluster: &Cluster) -> Result<!> {
         if let Some(custodian) = self.custodian.take() {
             custodian.seal().await;
         }
@@ -82,7 +81,7 @@ impl SyncedDir {
         }
     }
 
-    async fn follow_copy(&mut self, cluster: &Cluster) -> Result<Infallible> {
+    async fn follow_copy(&mut self, cluster: &Cluster) -> Result<!> {
         let kv = cluster.kv();
         loop {
             let copy = self.fetch_outline(cluster).await?;
