@@ -27,7 +27,7 @@ while true; do
     --install)
       scripts/install-debian.sh mosquitto:mosquitto mosquitto_rr:mosquitto-clients rabbitmq-server:rabbitmq-server \
         nats-server:nats-server chromium:chromium chromedriver:chromium-driver promtool:prometheus curl:curl ip:iproute2 \
-        node:nodejs python3:python3 xz:xz-utils pgrep:procps &
+        python3:python3 xz:xz-utils pgrep:procps &
       installer=$!
       ;;
     --all | --rest) choice=${1#--} ;;

@@ -17,14 +17,14 @@ concurrency:
   cancel-in-progress: true
 
 env:
-  RUSTUP_TOOLCHAIN: 1.95.0
+  RUSTUP_TOOLCHAIN: 1.100.1
 
 jobs:
   run:
     runs-on: ubuntu-latest
     timeout-minutes: 60
     container:
-      image: rust:1.95.0-bookworm
+      image: rust:1.100.1-bookworm
       # Tests create network and mount namespaces, and need a first process that reaps orphans.
       options: --privileged --init
     steps:
@@ -34,7 +34,7 @@ jobs:
       # Debian 12's own is too old for the package.
       - uses: actions/setup-node@v6
         with:
-          node-version: 24
+          node-version: 26
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - run: rustup component add clippy rustfmt
       - run: .ci/run

@@ -14,7 +14,7 @@ permissions:
   contents: read
 
 env:
-  RUSTUP_TOOLCHAIN: 1.95.0
+  RUSTUP_TOOLCHAIN: 1.100.1
 
 defaults:
   run:
@@ -109,7 +109,7 @@ jobs:
           name: release-folder
       - uses: actions/setup-node@v6
         with:
-          node-version: "20.3"
+          node-version: 26
       - uses: actions/setup-python@v6
         with:
           python-version: "3.10"

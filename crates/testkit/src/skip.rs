@@ -65,10 +65,10 @@ pub fn python_or_skip() -> bool {
     probe_or_skip(probe, "Python 3.10 or later")
 }
 
-/// [`program_or_skip`] for a Node.js that the package supports: 20.3 brought Node-API 9.
+/// [`program_or_skip`] for a Node.js that the package supports.
 pub fn node_js_or_skip() -> bool {
-    let probe = "node -e 'process.exit(parseInt(process.versions.node) >= 20 && process.versions.napi >= 9 ? 0 : 1)'";
-    probe_or_skip(probe, "Node.js 20.3 or later")
+    let probe = "node -e 'process.exit(parseInt(process.versions.node) >= 26 ? 0 : 1)'";
+    probe_or_skip(probe, "Node.js 26 or later")
 }
 
 /// Returns from the test unless a check such as [`nats_or_skip`](crate::nats_or_skip) holds.

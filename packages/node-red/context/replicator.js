@@ -37,12 +37,10 @@ class Replicator {
   #finish;
   /** The least time from the writer's clock at a write to this machine's at its arrival. */
   #lag = { writer: '', time: 0 };
-  /** @type {(() => void) | undefined} */
-  #noteLoaded;
-  /** @type {Promise<void>} Settled once the cluster's context has been read. */
-  loaded = new Promise((resolve) => {
-    this.#noteLoaded = resolve;
-  });
+  /** @type {PromiseWithResolvers<void>} */
+  #loading = Promise.withResolvers();
+  /** Settled once the cluster's context has been read. */
+  loaded = this.#loading.promise;
   /** The name of this instance, by which it knows what it has written before a restart. */
   member = '';
 
@@ -149,7 +147,7 @@ class Replicator {
     }
     const writer = this.#wasWriter ? 'self' : memberOf(name) === digest(this.member) ? 'restarted' : 'other';
     this.#cache.merge(update, { writer, lag: lag ?? 0 });
-    this.#noteLoaded();
+    this.#loading.resolve();
   }
 
   /** @param {() => Promise<Writer>} open @param {AbortSignal} ending */

@@ -54,8 +54,8 @@ let awaited;
  * Lets the tabs start only after `loaded`, or after {@link PATIENCE}.
  *
  * A store's `open` cannot wait for that, since the cluster's settings are part of the flows, and Node-RED has no hook
- * between its configuration nodes and its tabs. But from version 3.1 on it awaits the `start` of each tab. So that
- * method is wrapped, for this one start. If the runtime looks different, the flows start at once.
+ * between its configuration nodes and its tabs. But it awaits the `start` of each tab. So that method is wrapped, for
+ * this one start. If the runtime looks different, the flows start at once.
  * @param {any} RED
  * @param {any} node a configuration node that is being made
  * @param {Promise<unknown>} loaded
@@ -68,11 +68,7 @@ function delayFlows(RED, node, loaded) {
   if (start?.constructor.name !== 'AsyncFunction' || !stop) return;
   const all = [loaded];
   awaited = all;
-  /** @type {(value?: unknown) => void} */
-  let giveUp;
-  const impatient = new Promise((resolve) => {
-    giveUp = resolve;
-  });
+  const { promise: impatient, resolve: giveUp } = Promise.withResolvers();
   const timer = setTimeout(giveUp, PATIENCE);
   const started = new Promise((resolve) => RED.events.once('flows:started', resolve));
   let isAbandoned = false;

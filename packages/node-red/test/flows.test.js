@@ -12,9 +12,6 @@ const { certificates, endAll, freePort, mosquitto, temporary, tlsMosquitto, unti
 
 after(endAll);
 
-/** Node-RED 3.0 cannot delay its flows. */
-const canDelay = !require('node-red/package.json').version.startsWith('3.0.');
-
 const upTo = (length) => Array.from({ length }, (_, at) => at);
 const LEADER = [node('leader', 'raft-leader', {}, [], ['leads']), sink('leads')];
 const leads = (red) => red.has("flow.get('leads', 'memory').at(-1)", true);
@@ -194,7 +191,7 @@ test('no start, outage or takeover sets the context back', async (t) => {
   fs.writeFileSync(path.join(b.dir, 'raft-context/default'), 'damaged');
   b = await start('b', b.dir);
   assert.equal(b.logged(/cannot read .*raft-context/).length, 1);
-  if (canDelay) await b.received('seen', 50);
+  await b.received('seen', 50);
   await b.received('isReset', [null]);
   await b.run("global.set('setpoint', 5)");
   await b.received('ticks', 2);

@@ -105,7 +105,7 @@ function inWords(message) {
 /** The process lives while a node does, or while a call waits. Once it is to end, only while an answer is due. */
 function keepAlive() {
   const waits = ({ background, isEndless }) => !background && !(isEnding && isEndless);
-  const isNeeded = (!isEnding && [...living].some((node) => node.keepsAlive)) || some(waiting.values(), waits);
+  const isNeeded = (!isEnding && living.values().some((node) => node.keepsAlive)) || waiting.values().some(waits);
   if (!beating && (isNeeded || living.size > 0)) beating = setInterval(() => native().beat(), interval);
   if (!beating) return;
   if (isNeeded) beating.ref();
@@ -114,15 +114,6 @@ function keepAlive() {
     clearInterval(beating);
     beating = undefined;
   }
-}
-
-/**
- * As `Array.prototype.some`, without a copy: each request asks this of all that wait.
- * @type {<T>(values: Iterable<T>, holds: (value: T) => boolean) => boolean}
- */
-function some(values, holds) {
-  for (const value of values) if (holds(value)) return true;
-  return false;
 }
 
 /** Starts a node or a client. Process 1 would ignore a signal that comes meanwhile, so this listens first. */

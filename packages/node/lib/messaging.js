@@ -87,7 +87,7 @@ class Subscription {
     await this.return();
   }
 
-  async [Symbol.asyncDispose ?? Symbol.for('nodejs.asyncDispose')]() {
+  async [Symbol.asyncDispose]() {
     await this.return();
   }
 }

@@ -12,7 +12,7 @@ const { ask, begin, end, keepAlive, native, start, tell } = require('./engine.js
 const { RaftError, wrong } = require('./errors.js');
 const { CONSUME_OPTIONS, PUBLISH_OPTIONS, consume } = require('./messaging.js');
 const { MQTTClient } = require('./mqtt-client.js');
-const { Claim, State, asyncDispose, whileHeld } = require('./state.js');
+const { Claim, State, whileHeld } = require('./state.js');
 
 /** The fields of each native event that its listeners get. */
 const EVENT_ARGUMENTS = {
@@ -200,7 +200,7 @@ class RaftNode extends State {
     await this.#ended;
   }
 
-  async [asyncDispose]() {
+  async [Symbol.asyncDispose]() {
     await this.stop();
   }
 
@@ -405,7 +405,7 @@ class RaftClient extends State {
     if (handle !== undefined) await ask({ op: 'stop', on: handle }).finally(() => end(this));
   }
 
-  async [asyncDispose]() {
+  async [Symbol.asyncDispose]() {
     await this.close();
   }
 }

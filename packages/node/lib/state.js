@@ -12,8 +12,6 @@ const { checkBeforeTimers, checkedOnRead } = require('./waking.js');
 /** How far apart claims may be lost that one outage ends, in milliseconds. */
 const APART = 2500;
 
-const asyncDispose = Symbol.asyncDispose ?? Symbol.for('nodejs.asyncDispose');
-
 /** A field of a transaction that is undefined counts as left out. The library could not tell it from null, which it refuses. */
 function withoutUndefined(value) {
   if (Array.isArray(value)) return value.map(withoutUndefined);
@@ -76,7 +74,7 @@ class Claim {
     await ask({ op: 'release', on: this.#handle });
   }
 
-  async [asyncDispose]() {
+  async [Symbol.asyncDispose]() {
     await this.release();
   }
 }
@@ -196,7 +194,7 @@ class Watch {
     return { done: true, value };
   }
 
-  async [asyncDispose]() {
+  async [Symbol.asyncDispose]() {
     await this.return();
   }
 }
@@ -425,4 +423,4 @@ async function whileHeld(state, claiming, work, signal) {
   }
 }
 
-module.exports = { Claim, State, asyncDispose, whileHeld };
+module.exports = { Claim, State, whileHeld };

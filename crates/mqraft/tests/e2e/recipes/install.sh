@@ -2,7 +2,7 @@
 # usage: crates/mqraft/tests/e2e/recipes/install.sh DIR
 #
 # Installs the programs of the recipes in DIR, which the tests' machines see as /opt (MQRAFT_RECIPES=DIR), and lints the
-# recipes' Python. Needs Debian and root. For MQRAFT_PROFILE and MQRAFT_BUILT see packages/node/build.js.
+# recipes' Python. Needs Debian, root and Node.js. For MQRAFT_PROFILE and MQRAFT_BUILT see packages/node/build.js.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 root=$here/../../../../..
@@ -17,10 +17,9 @@ opt=$(realpath "$1")
 "$opt/modbus/bin/ruff" check --no-cache --line-length 120 "$here" "$root/contrib/recipes"
 "$opt/modbus/bin/ruff" format --no-cache --line-length 120 --check "$here" "$root/contrib/recipes"
 
-"$root/scripts/install-debian.sh" node:nodejs npm:npm
 node "$root/packages/node/pack.js" "$opt"
 (cd "$root/packages/node-red" && npm pack --silent --pack-destination "$opt")
-npm install --no-audit --no-fund --silent --prefix "$opt/node-red" node-red@4 "$opt"/*.tgz
+npm install --no-audit --no-fund --silent --prefix "$opt/node-red" node-red@5 "$opt"/*.tgz
 cp "$root/contrib/recipes/node-red/settings.js" "$opt/node-red"
 
 npm install --no-audit --no-fund --silent --ignore-scripts --prefix "$opt/zigbee" zigbee2mqtt@2.14
