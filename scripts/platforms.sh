@@ -4,8 +4,7 @@
 # Checks the ports on Debian, as root, and installs what it needs.
 #   check  type-checks the library and both native packages for Windows and macOS, and the program for macOS
 #   wine   runs the tests of the store and the library under Wine, and Windows nodes beside Linux ones
-# It builds the standard library from rust-src, so it needs no other targets. `check` needs Zig for ring's C files.
-# If either is missing, it comes from conda-forge, which needs micromamba.
+# It adds both targets with rustup. `check` takes Zig from PyPI, for ring's C files.
 set -euo pipefail
 case "$*" in
 check | wine) ;;
@@ -14,30 +13,18 @@ check | wine) ;;
   exit 2
   ;;
 esac
-cd "$(dirname "$0")/.."
+# shellcheck source=packages/release/common.sh
+source "$(dirname "$0")/../packages/release/common.sh"
 windows=x86_64-pc-windows-gnu macos=aarch64-apple-darwin
-out=$(realpath -m "${CARGO_TARGET_DIR:-target}/platforms")
+out=$target_dir/platforms
 mkdir -p "$out"
 
-# install_conda PREFIX PACKAGE…
-install_conda() {
-  micromamba create --quiet --yes --prefix "$1" --override-channels --channel conda-forge "${@:2}" && return
-  echo "Cannot install ${*:2} from conda-forge. Put micromamba in PATH, or install them in another way." >&2
-  exit 77
-}
-
-# A prefix of PATH for the cross builds. Cargo looks for rust-src beside the compiler, so conda-forge has to supply both.
-toolchain=''
-if [ ! -d "$(rustc --print sysroot)/lib/rustlib/src" ]; then
-  version=$(rustc --version | cut -d ' ' -f 2)
-  [ -d "$out/rust-$version/lib/rustlib/src" ] || install_conda "$out/rust-$version" "rust=$version" "rust-src=$version"
-  toolchain=$out/rust-$version/bin:
-fi
+add_rust_target $windows
 scripts/install-debian.sh x86_64-w64-mingw32-gcc:gcc-mingw-w64-x86-64-win32
 
 # cross TARGET COMMAND ARGUMENT…
 cross() {
-  PATH=$toolchain$PATH RUSTC_BOOTSTRAP=1 cargo "$2" --locked -Zbuild-std --target "$1" --target-dir "$out" "${@:3}"
+  cargo "$2" --locked --target "$1" --target-dir "$out" "${@:3}"
 }
 
 run_check() {
@@ -50,10 +37,10 @@ run_check() {
   echo "$errors"
   [[ $errors == *"needs Linux or macOS"* && $errors != *"error["* ]]
 
-  PATH=$PATH:$out/zig/bin
-  command -v zig >/dev/null || install_conda "$out/zig" zig=0.15
+  add_rust_target $macos
+  use_python_tools
   # Zig does not know the flags that the crate `cc` passes to Apple's compiler.
-  printf '#!/bin/sh\nexec zig cc -target aarch64-macos "$@"\n' >"$out/macos-cc"
+  printf '#!/bin/sh\nexec python3 -m ziglang cc -target aarch64-macos "$@"\n' >"$out/macos-cc"
   chmod +x "$out/macos-cc"
   CRATE_CC_NO_DEFAULTS=1 CC_aarch64_apple_darwin=$out/macos-cc cross $macos check "${libraries[@]}" -p mqraft
 }

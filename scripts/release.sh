@@ -6,7 +6,7 @@
 # default targets are x86-64, aarch64 and ARMv7 (armhf) Linux with glibc, and x86-64 with musl;
 # packages/release/common.sh lists the others.
 #
-# Runs on Linux. Needs Rust, Python with venv, Node.js with npm, and for each target `rustup target add` or micromamba.
+# Runs on Linux. Needs Rust with rustup, Python with venv, and Node.js with npm.
 # With --no-build, packages/release/compile.sh has run for each target, here or on another machine. Windows and macOS
 # need that, since each is compiled on its own system.
 #

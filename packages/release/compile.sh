@@ -18,26 +18,13 @@ cargo_home=${CARGO_HOME:-$HOME/.cargo}
 if [[ $target == *-windows-* ]]; then
   command -v cygpath >/dev/null || fail "compile $target on Windows, in Git Bash."
   # The compiler does not know Git Bash's paths, such as /c/Users.
-  cargo_home=$(cygpath --windows "$cargo_home") tools=$(cygpath --windows "$tools")
+  cargo_home=$(cygpath --windows "$cargo_home")
 fi
 
-# conda-forge has the standard library's source for more versions and targets than it has builds.
-use_standard_library_source() {
-  local version prefix
-  version=$(rustc --version | cut -d ' ' -f 2)
-  prefix=$tools/rust-$version
-  command -v micromamba >/dev/null ||
-    fail "Rust has no standard library for $target. Run 'rustup target add $target', or install micromamba."
-  echo "Rust has no standard library for $target: compiling it from conda-forge's source." >&2
-  [ -d "$prefix/lib/rustlib/src" ] ||
-    micromamba create --quiet --yes --prefix "$prefix" --override-channels --channel conda-forge "rust=$version" "rust-src=$version"
-  export PATH=$prefix/bin:$PATH RUSTC_BOOTSTRAP=1
-  arguments+=(-Z build-std)
-}
-[ -d "$(rustc --print target-libdir --target "$target")" ] || use_standard_library_source
+add_rust_target "$target"
 
 # Messages of panics name source files: not by the folders of whoever built the release.
-RUSTFLAGS="${RUSTFLAGS:-} --remap-path-prefix=$cargo_home=cargo --remap-path-prefix=$tools=tools"
+RUSTFLAGS="${RUSTFLAGS:-} --remap-path-prefix=$cargo_home=cargo"
 export RUSTFLAGS
 
 case $target in

@@ -23,7 +23,7 @@ make_roots() {
   chroot "$root" sh -c 'ssh-keygen -t ed25519 -N "" -f /root/.ssh/id_ed25519 && cp /root/.ssh/*.pub /root/.ssh/authorized_keys'
   echo "gw-* $(cat "$root/etc/ssh/ssh_host_ed25519_key.pub")" >"$root/root/.ssh/known_hosts"
   micromamba create --quiet --yes --prefix "$root/opt/languages" --relocate-prefix /opt/languages \
-    --override-channels --channel conda-forge nodejs=22 python=3.10
+    --override-channels --channel conda-forge nodejs=26 python=3.10
   npm install --loglevel=error --prefix "$root/opt" npm@12 express@5
   for architecture in arm64 armhf; do
     debootstrap --variant=minbase --foreign --arch="$architecture" bullseye "$root-$architecture"
