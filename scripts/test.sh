@@ -110,7 +110,8 @@ skipped=$(wc -l <"$scratch/reasons")
 # Cargo counts skipped tests as passed, and prints no counts for a test program that crashes.
 read -r passed failed ignored < <(awk -v skipped="$skipped" '
   /^test result:/ { passed += $4; failed += $6; ignored += $8 }
-  /^  process didn.t exit successfully: .*\/deps\// { failed++ }
+  /^error: test failed/ { cause = NR + 3 }
+  NR == cause && /^  process didn.t exit successfully/ { failed++ }
   END { print (passed > skipped ? passed - skipped : 0), failed + 0, ignored + 0 }' "$scratch/output")
 
 if [ "$choice" = quick ]; then cut -f 2 "$scratch/reasons" | cat - "$scratch/left-out" >"$not_run"; fi

@@ -279,11 +279,7 @@ fn last_number(line: &str) -> u64 {
 pub(crate) fn built() -> &'static PathBuf {
     static BUILT: OnceLock<PathBuf> = OnceLock::new();
     BUILT.get_or_init(|| {
-        let test = std::env::current_exe().expect("a path");
-        let profile = test
-            .parent()
-            .and_then(|deps| deps.parent())
-            .expect("a directory");
+        let profile = testkit::build_dir();
         let (target, examples) = (
             profile.parent().expect("a directory"),
             profile.join("examples"),

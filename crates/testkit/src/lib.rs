@@ -42,6 +42,8 @@ mod text;
 mod turn;
 mod wait;
 
+use std::path::PathBuf;
+
 pub use broker::{Broker, Builder, mosquitto_or_skip, persistence_plugin};
 pub use budget::{Budget, lanes, seed};
 pub use cable::Cable;
@@ -67,6 +69,20 @@ pub use testsize::{is_full, sample, sized};
 pub use text::Text;
 pub use turn::{Turn, time_limit};
 pub use wait::{PATIENCE, wait_for, wait_for_answer, wait_for_async};
+
+/// The directory in which Cargo puts the programs and examples of the running test's build, such as `target/debug`.
+///
+/// # Panics
+///
+/// If the test program was moved out of that directory.
+pub fn build_dir() -> PathBuf {
+    // How deep a test program lies below it depends on Cargo's version.
+    let test = std::env::current_exe().expect("the test program");
+    let dir = test
+        .ancestors()
+        .find(|dir| dir.join(".cargo-lock").exists());
+    dir.expect("a test runs where Cargo built it").to_owned()
+}
 
 /// A fresh directory, removed on drop.
 ///

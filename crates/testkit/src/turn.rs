@@ -7,10 +7,10 @@
 //! load nor measures speed: see [`time_limit`].
 
 use std::fs::File;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
-use crate::PATIENCE;
+use crate::{PATIENCE, build_dir};
 
 const QUEUE: &str = "turn-queue.lock";
 const TIMED: &str = "turn-timed.lock";
@@ -71,12 +71,6 @@ impl Turn {
         }
         Turn { _locks: locks }
     }
-}
-
-/// Where the test programs are.
-fn build_dir() -> PathBuf {
-    let program = std::env::current_exe().expect("the test program");
-    program.with_file_name("")
 }
 
 #[cfg(test)]

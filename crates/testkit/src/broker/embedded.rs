@@ -8,9 +8,8 @@ use super::{Builder, Ports};
 
 /// Cargo builds it with the tests of the workspace. If only another package's tests were built, it is built here.
 static PROGRAM: LazyLock<PathBuf> = LazyLock::new(|| {
-    let test = std::env::current_exe().expect("the test program");
-    let program = test
-        .with_file_name("../test-broker")
+    let program = crate::build_dir()
+        .join("test-broker")
         .with_extension(std::env::consts::EXE_EXTENSION);
     if !program.exists() {
         let mut cargo = Command::new(env!("CARGO"));

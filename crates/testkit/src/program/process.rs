@@ -7,18 +7,14 @@ use std::sync::LazyLock;
 
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 
-use crate::{PATIENCE, TempDir, Text, eventually, temp_dir, wait_for};
+use crate::{PATIENCE, TempDir, Text, build_dir, eventually, temp_dir, wait_for};
 
 /// The `mqraft` that Cargo built with the running test or benchmark.
 pub fn todays_program() -> &'static Path {
     static PROGRAM: LazyLock<PathBuf> = LazyLock::new(|| {
-        // A test that is started by hand lacks the variable. It lies in `deps`, below the program.
-        let beside_deps = || {
-            std::env::current_exe()
-                .expect("a path")
-                .with_file_name("../mqraft")
-        };
-        std::env::var_os("CARGO_BIN_EXE_mqraft").map_or_else(beside_deps, PathBuf::from)
+        // A test that is started by hand lacks the variable.
+        std::env::var_os("CARGO_BIN_EXE_mqraft")
+            .map_or_else(|| build_dir().join("mqraft"), PathBuf::from)
     });
     &PROGRAM
 }
