@@ -19,7 +19,7 @@ windows=x86_64-pc-windows-gnu macos=aarch64-apple-darwin
 out=$target_dir/platforms
 mkdir -p "$out"
 
-add_rust_target $windows
+add_rust_target $windows || exit 77
 scripts/install-debian.sh x86_64-w64-mingw32-gcc:gcc-mingw-w64-x86-64-win32
 
 # cross TARGET COMMAND ARGUMENT…
@@ -37,7 +37,7 @@ run_check() {
   echo "$errors"
   [[ $errors == *"needs Linux or macOS"* && $errors != *"error["* ]]
 
-  add_rust_target $macos
+  add_rust_target $macos || exit 77
   use_python_tools
   # Zig does not know the flags that the crate `cc` passes to Apple's compiler.
   printf '#!/bin/sh\nexec python3 -m ziglang cc -target aarch64-macos "$@"\n' >"$out/macos-cc"

@@ -42,11 +42,8 @@ select_target() {
   fail "unknown target '$1'. Choose from: $(cut -d ' ' -f 1 <<<"$platforms" | xargs)"
 }
 
-# Exits with 77 if it cannot, which .ci/release reports as "could not run".
 add_rust_target() {
-  if [ -d "$(rustc --print target-libdir --target "$1")" ] || rustup target add "$1"; then return; fi
-  echo "error: Rust has no standard library for $1, and rustup could not add it." >&2
-  exit 77
+  [ -d "$(rustc --print target-libdir --target "$1")" ] || rustup target add "$1"
 }
 
 use_python_tools() {

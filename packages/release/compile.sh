@@ -21,7 +21,15 @@ if [[ $target == *-windows-* ]]; then
   cargo_home=$(cygpath --windows "$cargo_home")
 fi
 
-add_rust_target "$target"
+# A mirror of rustup's files may lack the less common targets.
+if ! add_rust_target "$target"; then
+  echo "Compiling the standard library for $target from its source instead." >&2
+  sysroot=$(rustc --print sysroot)
+  [ -d "$sysroot/lib/rustlib/src" ] || rustup component add rust-src ||
+    fail "Rust has no standard library for $target. Install that target or the component rust-src."
+  export RUSTC_BOOTSTRAP=1 RUSTFLAGS="${RUSTFLAGS:-} --remap-path-prefix=$sysroot=rust"
+  arguments+=(-Z build-std)
+fi
 
 # Messages of panics name source files: not by the folders of whoever built the release.
 RUSTFLAGS="${RUSTFLAGS:-} --remap-path-prefix=$cargo_home=cargo"
