@@ -93,12 +93,14 @@ echo "ok: a virtual environment and a Node.js of the user's own become services 
 for rate in 1 2 3; do on gw-1 "mqraft service set web env.RATE=$rate; timeout 20 systemctl restart mqraft" >>"$site/commands.log"; done
 echo "ok: a restart right after a change does not hang"
 
+# The writer has to stay alive: journald cannot find the unit of a process that has ended, and then applies no limit.
+flood='sh -c '\''printf "%s\n" $(seq 5000); exec sleep 999'\'
 on gw-1 'printf "[Journal]\nRateLimitBurst=200\n" >/etc/systemd/journald.conf; systemctl restart systemd-journald'
 fails says dropped on gw-1 'mqraft service logs hello'
-says sandbox on gw-1 'mqraft service add loud -- sh -c "seq 5000; exec sleep 999"'
+says sandbox on gw-1 "mqraft service add loud -- $flood"
 await says "has dropped lines of mqraft.service" on gw-1 'mqraft service logs hello'
 echo "ok: the sandbox is named, and so are lines that the journal has dropped"
 
-on gw-1 'mqraft service add louder --user pi -- sh -c "seq 5000; exec sleep 999"' >>"$site/commands.log"
+on gw-1 "mqraft service add louder --user pi -- $flood" >>"$site/commands.log"
 await says "has dropped lines of mqraft-service@" on gw-1 'mqraft service logs louder'
 echo "ok: dropped lines are also named for a service with its own unit"
