@@ -21,7 +21,7 @@ use crate::link::{
     Event, Link, MQTT_MAX_STRING, Outgoing, Receipt, SessionEpoch, SessionSetup, Stop, is_topic,
     is_topic_filter,
 };
-use crate::negotiation::Negotiation;
+use crate::negotiation::{Negotiation, Objection};
 use crate::options::{Options, OptionsError, Qos};
 use crate::persistent::PendingAck;
 use crate::queue::{Queue, Refused};
@@ -692,6 +692,9 @@ impl Runner {
                             format!("it does not speak MQTT {version}, so MQTT 5 is tried again");
                         error.reason = DisconnectReason::Unavailable { detail };
                     }
+                    if error.objection == Objection::Silent && self.must_keep_v5() {
+                        error.objection = Objection::None;
+                    }
                     if self.negotiation.failed(error.objection, retained_will)
                         || self.try_without_no_local(&error)
                     {
@@ -719,6 +722,14 @@ impl Runner {
                 break;
             }
         }
+    }
+
+    /// Whether silence is no reason to try MQTT 3.1.1.
+    ///
+    /// A stalled RabbitMQ node processes abandoned CONNECTs when it recovers. One with another version rewrites the
+    /// subscriptions of a persistent session, which deletes them if the next client is connecting at that moment.
+    fn must_keep_v5(&self) -> bool {
+        self.options.persistence.is_some() && self.options.has_used_v5.load(Ordering::Relaxed)
     }
 
     /// Whether the option may be what the broker does not like of a subscription: asked again without
@@ -813,6 +824,7 @@ impl Runner {
             .is_resumed
             .store(session.is_resumed, Ordering::Relaxed);
         self.link.is_v5.store(session.is_v5(), Ordering::Relaxed);
+        (self.options.has_used_v5).store(session.is_v5(), Ordering::Relaxed);
         (self.link.has_subscription_ids).store(session.has_subscription_ids, Ordering::Relaxed);
         self.link.addresses.send_replace(session.addresses.clone());
         self.link.epoch.store(self.last_epoch.0, Ordering::Release);

@@ -129,6 +129,8 @@ pub struct Options {
     pub follows_reconnects: bool,
     /// Notified after each such reconnect.
     pub(crate) reconnects: Arc<Notify>,
+    /// Whether the latest session of any client with a clone of these options used MQTT 5.
+    pub(crate) has_used_v5: Arc<AtomicBool>,
     /// From the first packet of a connection attempt to the last SUBACK. Default 5 s.
     pub connect_timeout: Duration,
     /// How long looking up the broker's name may take before that. Default 30 s: a system whose first name server is
@@ -250,6 +252,7 @@ impl Options {
             ping_timeout: None,
             follows_reconnects: false,
             reconnects: Arc::default(),
+            has_used_v5: Arc::default(),
             connect_timeout: Duration::from_secs(5),
             lookup_timeout: Duration::from_secs(30),
             max_packet: 256 * 1024,

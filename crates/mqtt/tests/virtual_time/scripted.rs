@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::common::{DEADLINE, options, start, start_with, will};
 use crate::played::Played;
-use mqtt::{DisconnectReason, Event, Options, SessionEpoch, SessionSetup, Version};
+use mqtt::{DisconnectReason, Event, Options, Persistence, SessionEpoch, SessionSetup, Version};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 
 const CONNACK_V5: &[u8] = &[0x20, 3, 0, 0, 0];
@@ -417,6 +417,44 @@ async fn a_broker_that_swallows_version_5_is_asked_by_311() {
     let event = client.event().await;
     let epoch = SessionEpoch(4);
     assert_matches!(event, Event::Connected { epoch: connected } if connected == epoch);
+}
+
+/// A stalled RabbitMQ node processes abandoned CONNECTs later, and one with another version can delete the subscriptions.
+#[tokio::test(start_paused = true)]
+async fn a_persistent_session_keeps_version_5_while_the_broker_is_silent() {
+    const REFUSES_5: &[u8] = &[0x20, 2, 0, 1];
+    async fn answer(broker: &mut Played, connack: &[u8]) -> (u8, DuplexStream) {
+        broker.socket = Some(broker.connection().await);
+        let level = broker.packet(0x10).await[6];
+        broker.send(connack).await;
+        (level, broker.socket.take().expect("a connection"))
+    }
+    let cases: [(&[&[u8]], _); 2] = [
+        (&[CONNACK_V5], [5, 5, 5, 5]),
+        // The broker is replaced by an older one.
+        (&[CONNACK_V5, REFUSES_5, CONNACK_V311], [5, 4, 5, 4]),
+    ];
+    for (answers, levels) in cases {
+        let mut broker = Played::listen();
+        let mut options = options(&broker.url);
+        options.connect_timeout = Duration::from_millis(300);
+        let mut node = start(options.clone(), "node", &[]);
+        let mut open = Vec::new();
+        for connack in answers {
+            open.clear();
+            open.push(answer(&mut broker, connack).await.1);
+            if *connack != REFUSES_5 {
+                node.connected().await;
+            }
+        }
+        options.persistence = Some(Persistence::new(Duration::from_secs(60), 1 << 20));
+        let _consumer = start(options, "consumer", &[]);
+        for expected in levels {
+            let (level, socket) = answer(&mut broker, &[]).await;
+            assert_eq!(level, expected, "after {answers:?}");
+            open.push(socket);
+        }
+    }
 }
 
 #[tokio::test(start_paused = true)]
