@@ -73,9 +73,9 @@ impl Objection {
 pub(crate) struct Negotiation {
     version: Version,
     next: Features,
-    /// The broker itself said what `next` leaves out.
+    /// The broker itself has refused everything that `next` leaves out.
     told: bool,
-    /// What was accepted after everything had been refused without a word; so once more, and it stays.
+    /// The last accepted attempt, if it left something out on a guess. It stays if it is accepted again.
     accepted_once: Option<Features>,
     /// Everything is tried again although less has just been accepted.
     second_look: bool,
@@ -156,8 +156,9 @@ impl Negotiation {
             }
         };
         let at_once = objection != Objection::Silent || self.second_look;
+        // A refusal does not confirm what an earlier attempt has left out on a guess.
+        self.told = told && (self.told || self.is_full());
         self.next = next;
-        self.told = told;
         self.second_look = false;
         at_once
     }
@@ -166,20 +167,19 @@ impl Negotiation {
     /// as it says. Whether to stay with it; otherwise everything is to be tried again at once.
     pub(crate) fn accepted(&mut self, retains: bool) -> bool {
         let tried = self.next;
-        let is_full = tried.retain && tried.protocol == self.first_protocol();
-        let is_explained = self.told || !tried.retain && !retains;
-        let stays = is_full || is_explained || self.accepted_once == Some(tried);
-        if is_full {
-            self.accepted_once = None;
-        } else if !stays {
-            self.accepted_once = Some(tried);
-        }
+        let is_explained = self.is_full() || self.told || !tried.retain && !retains;
+        let stays = is_explained || self.accepted_once == Some(tried);
+        self.accepted_once = (!is_explained).then_some(tried);
         if stays && tried.protocol == Protocol::V311 {
             self.v311_only = true;
         }
         self.start_again();
         self.second_look = !stays;
         stays
+    }
+
+    fn is_full(&self) -> bool {
+        self.next.retain && self.next.protocol == self.first_protocol()
     }
 
     fn first_protocol(&self) -> Protocol {
@@ -307,6 +307,46 @@ mod tests {
             for asked in [first, later, later] {
                 let (did, stays) = connect(&mut negotiation, answers);
                 assert!(stays && did == asked, "a broker that {broker}: {did:?}");
+            }
+        }
+    }
+
+    /// A proxy hangs up while its broker restarts, and the broker can be back for any of the attempts.
+    #[test]
+    fn hang_ups_during_restarts_leave_nothing_out() {
+        fn settle(negotiation: &mut Negotiation, broker: Broker, hang_ups: usize) -> Features {
+            for _ in 0..hang_ups {
+                negotiation.failed(Objection::HungUp, true);
+            }
+            for _ in 0..20 {
+                let asked = negotiation.features();
+                match broker(asked) {
+                    Ok(retains) if negotiation.accepted(retains) => return asked,
+                    Ok(_) => {}
+                    Err(objection) => _ = negotiation.failed(objection, true),
+                }
+            }
+            panic!("no session stays");
+        }
+        let brokers: [(&str, Broker); 3] = [
+            ("does everything", |_| Ok(true)),
+            ("speaks 3.1.1 only", |asked| match asked.protocol {
+                Protocol::V5 => Err(Objection::Version),
+                Protocol::V311 => Ok(true),
+            }),
+            ("has no QoS 1", |asked| match (asked.protocol, asked.qos) {
+                (Protocol::V5, Qos::AtLeastOnce) => Err(Objection::Qos),
+                _ => Ok(true),
+            }),
+        ];
+        for (name, broker) in brokers {
+            let expected = settle(&mut Negotiation::new(Version::Auto), broker, 0);
+            for restarts in (0..216).map(|it| [it % 6, it / 6 % 6, it / 36]) {
+                let mut negotiation = Negotiation::new(Version::Auto);
+                for hang_ups in restarts {
+                    let settled = settle(&mut negotiation, broker, hang_ups);
+                    assert_eq!(settled, expected, "a broker that {name}, {restarts:?}");
+                }
             }
         }
     }
