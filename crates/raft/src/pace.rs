@@ -157,13 +157,20 @@ impl Raft {
         self.election_timeout().max(needed)
     }
 
+    /// How long this member's answers take, or zero if it has not answered lately. One slow answer raises the result,
+    /// but one quick answer does not lower it. Unlike [`Raft::link_time`], it does not depend on the lease.
+    pub fn answer_time_of(&self, member: NodeKey) -> Duration {
+        let answers = self.recent_answers().find(|(key, _)| *key == member);
+        answers.map_or(Duration::ZERO, |(_, it)| it.latest().max(it.usual()))
+    }
+
     /// How long a message to the slowest member and its answer take, as lately measured.
     pub fn link_time(&self) -> Duration {
         let members = self.recent_answers().map(|(_, answers)| answers.latest());
         members.fold(self.own_link_time(), Duration::max)
     }
 
-    /// The same with a write to a disk in between.
+    /// The link time with a write to a disk in between.
     pub fn commit_time(&self) -> Duration {
         self.link_time() + self.pace.disk.latest().max(self.pace.disk.usual())
     }

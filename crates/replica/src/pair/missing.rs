@@ -269,7 +269,7 @@ impl Pair {
             settled: may_agree.then_some(settled),
             missing_at: may_go_alone.then(|| self.peer_missing_at(node, raft, patience)),
             patience: match self.kind() {
-                Tiebreaker::Broker => self.standby.shorten(patience),
+                Tiebreaker::Broker => self.standby.shorten(node, patience),
                 Tiebreaker::Fence => patience,
             },
             notice,

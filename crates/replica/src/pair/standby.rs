@@ -13,6 +13,7 @@ use std::cmp::Ordering;
 use std::time::Duration;
 
 use protocol::name::Name;
+use protocol::state::LeaseId;
 use raft::{Index, NodeKey, Time};
 
 use super::{Action, Pair, Situation};
@@ -45,8 +46,8 @@ pub(super) struct Standby {
     count_at: Time,
     /// When the lead may go to the peer.
     hand_over_at: Time,
-    /// How long the last renewal of the active machine was allowed to take.
-    limit: Option<Duration>,
+    /// The last claim whose renewal has waited here. It is remembered because a sole voter's renewals never wait.
+    claim: Option<LeaseId>,
     holds_up_at: Option<Time>,
 }
 
@@ -62,14 +63,20 @@ impl Standby {
     }
 
     /// Shortens the time that a peer gets, while a renewal waits. Timeouts may have followed a slow standby.
-    pub(super) fn shorten(&self, patience: Duration) -> Duration {
-        let limit = self.holds_up_at.and(self.limit);
-        limit.map_or(patience, |limit| limit.min(patience))
+    pub(super) fn shorten(&self, node: &Situation<'_>, patience: Duration) -> Duration {
+        let limits = self.holds_up_at.and(self.claim_limits(node));
+        limits.map_or(patience, |(limit, _)| limit.min(patience))
     }
 
-    /// Whether the peer answers quickly enough for a vote.
-    pub(super) fn keeps_up(&self, node: &Situation<'_>) -> bool {
-        self.limit.is_none_or(|limit| 2 * node.link_time() <= limit)
+    /// Whether the peer answers quickly enough for a vote. Two answers must fit into a renewal's limit, and also into
+    /// the claim's time to live, which is the shorter one if the link is too slow for the failover time.
+    pub(super) fn keeps_up(&self, node: &Situation<'_>, peer: NodeKey) -> bool {
+        let limits = node.raft.zip(self.claim_limits(node));
+        limits.is_none_or(|(raft, (limit, ttl))| 2 * raft.answer_time_of(peer) <= limit.min(ttl))
+    }
+
+    fn claim_limits(&self, node: &Situation<'_>) -> Option<(Duration, Duration)> {
+        limits(node, self.claim?)
     }
 
     fn compare_services(&mut self, node: &Situation<'_>, peer: &Name) {
@@ -89,24 +96,30 @@ impl Standby {
     fn time_renewals(&mut self, node: &Situation<'_>) {
         let Some(raft) = node.raft else { return };
         if self.services != Some(Ordering::Greater) {
-            (self.limit, self.holds_up_at) = (None, None);
+            (self.claim, self.holds_up_at) = (None, None);
             return;
         }
-        let round_trip = raft.broker_round_trip();
-        let least = (raft.options().election_timeout / 2).max(RENEWAL_ROUND_TRIPS * round_trip);
         // A renewal may wait for two writes of this node's own disk, in an election.
         let sync = raft.commit_time() - raft.link_time();
         let own_disk = 2 * sync.max(node.disk_wait);
         let renewals = node.requests.renewals().filter_map(|(lease, since)| {
-            let ttl = Duration::from_millis(node.store.grant_of(lease)?.ttl_ms);
-            let limit = least.max(ttl / RENEWAL_SHARE);
+            let (limit, _) = limits(node, lease)?;
             let is_claim = node.store.holds_claim(lease);
-            is_claim.then(|| (since + limit + own_disk, limit))
+            is_claim.then(|| (since + limit + own_disk, lease))
         });
         let first = renewals.min();
         self.holds_up_at = first.map(|(at, _)| at);
-        self.limit = first.map(|(_, limit)| limit).or(self.limit);
+        self.claim = first.map(|(_, lease)| lease).or(self.claim);
     }
+}
+
+/// Returns how long a renewal of this lease may wait for the peer on the present link, and the lease's time to live.
+fn limits(node: &Situation<'_>, lease: LeaseId) -> Option<(Duration, Duration)> {
+    let raft = node.raft?;
+    let ttl = Duration::from_millis(node.store.grant_of(lease)?.ttl_ms);
+    let for_link = RENEWAL_ROUND_TRIPS * raft.broker_round_trip();
+    let least = for_link.max(raft.options().election_timeout / 2);
+    Some((least.max(ttl / RENEWAL_SHARE), ttl))
 }
 
 impl Pair {

@@ -17,7 +17,7 @@ impl Pair {
         key: NodeKey,
     ) -> bool {
         let is_prepared = configuration.is_voter(key)
-            || self.is_armed_against(key) && self.standby.keeps_up(node);
+            || self.is_armed_against(key) && self.standby.keeps_up(node, key);
         is_prepared && self.shares_tiebreaker(node.peers, key) && !configuration.is_witness(key)
     }
 

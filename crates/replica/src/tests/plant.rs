@@ -16,7 +16,6 @@ use crate::{Config, Event, Founder, PairEvent, Survivor, WallClock};
 
 pub(super) const SECOND: Duration = Duration::from_secs(1);
 const STEP: Duration = Duration::from_millis(50);
-const TTL: Duration = Duration::from_secs(15);
 const QUEUE: &str = "_/election/program/";
 
 pub(super) struct Plant {
@@ -26,6 +25,8 @@ pub(super) struct Plant {
     pub(super) starts: Vec<(String, u64)>,
     /// A program may start beside another one: the machines do not hear each other.
     pub(super) may_overlap: bool,
+    /// The time to live of each program's claim.
+    pub(super) ttl: Duration,
     /// The states that nodes have kept for the operator, in order.
     pub(super) set_aside: Vec<Store>,
     keys: u128,
@@ -51,12 +52,12 @@ struct Program {
 }
 
 impl Program {
-    fn next_request(&self, now: Time) -> Option<Operation> {
+    fn next_request(&self, now: Time, ttl: Duration) -> Option<Operation> {
         let Some((lease, until)) = self.lease else {
-            let ttl_ms = TTL.as_millis() as u64;
+            let ttl_ms = ttl.as_millis() as u64;
             return Some(Operation::Write(Write::Grant { ttl_ms }));
         };
-        if until.since(now) < TTL * 2 / 3 {
+        if until.since(now) < ttl * 2 / 3 {
             return Some(Operation::KeepAlive(lease));
         }
         let put = Action::put_with(format!("{QUEUE}{lease}"), Bytes::new(), Some(lease));
@@ -73,9 +74,9 @@ impl Program {
     }
 
     /// The token, if the program starts now.
-    fn on_answer(&mut self, done: &Answer, asked_at: Time) -> Option<u64> {
+    fn on_answer(&mut self, done: &Answer, asked_at: Time, ttl: Duration) -> Option<u64> {
         match done {
-            Answer::Granted(granted) => self.lease = Some((granted.lease, asked_at + TTL)),
+            Answer::Granted(granted) => self.lease = Some((granted.lease, asked_at + ttl)),
             Answer::Transacted(done) => {
                 self.is_queued = true;
                 let Some(ActionResult::Got(first)) = done.results.last() else {
@@ -99,6 +100,7 @@ impl Plant {
             programs: BTreeMap::new(),
             starts: Vec::new(),
             may_overlap: false,
+            ttl: 15 * SECOND,
             set_aside: Vec::new(),
             keys: 0,
         }
@@ -243,7 +245,7 @@ impl Plant {
             };
             program.asked = None;
             let done = answer.as_ref().ok();
-            if let Some(token) = done.and_then(|done| program.on_answer(done, asked_at)) {
+            if let Some(token) = done.and_then(|done| program.on_answer(done, asked_at, self.ttl)) {
                 let is_alone = self.may_overlap || others.is_empty();
                 assert!(is_alone, "{who} starts beside {others:?}");
                 self.starts.push((who.to_owned(), token));
@@ -253,7 +255,7 @@ impl Plant {
         if !others.is_empty() && now < program.polls_at {
             return;
         }
-        let request = program.next_request(now);
+        let request = program.next_request(now, self.ttl);
         if program.is_queued && !program.runs {
             program.polls_at = now + testsize::sized(2 * SECOND, Duration::ZERO);
         }
