@@ -31,42 +31,38 @@ pub(crate) async fn ask_all(client: &Client) -> Result<Vec<NodeStatus>, Failure>
             "check that nodes run, that --cluster, --prefix and the cluster key match theirs, and that the broker's access list lets this user ask them",
         ));
     }
-    match timeout.follows_link() && lacks_voters(&statuses) {
-        true => with_far_voters(client, statuses).await,
-        false => Ok(statuses),
+    if timeout.follows_link()
+        && let Some(wait) = wait_for_far_voters(client, &statuses).await
+    {
+        let again = client.statuses(client.status_wait(wait)).await?;
+        if again.len() >= statuses.len() {
+            return Ok(again);
+        }
     }
+    Ok(statuses)
 }
 
-/// Whether nodes name a leader that has not answered, or a leader has, and a minority of its voters has not.
-fn lacks_voters(statuses: &[NodeStatus]) -> bool {
-    let has_answered = |node: &&String| statuses.iter().any(|status| status.node == **node);
-    statuses.iter().any(|status| {
-        let answered = status.voters.iter().filter(has_answered).count();
-        let lacks_a_minority = answered < status.voters.len() && 2 * answered > status.voters.len();
-        let lacks_leader = status.leader.iter().any(|leader| !has_answered(&leader));
-        (status.is_leader && lacks_a_minority) || lacks_leader
-    })
-}
-
-/// Asks once more if the cluster's lease shows that some voter is on a slow link.
-async fn with_far_voters(
-    client: &Client,
-    near: Vec<NodeStatus>,
-) -> Result<Vec<NodeStatus>, Failure> {
-    // Followers name a leader only while they hear it, so one that has not answered is far away.
-    let has_leader = near.iter().any(|status| status.role == "leader");
-    let wait = if has_leader {
-        STATUS_WAIT
-    } else {
-        client.timeout().left()
-    };
-    let agreed = client.kv().with_timeout_or_longer(wait).settings().await;
-    let round_trip = agreed.map_or(Duration::ZERO, |agreed| agreed.round_trip());
-    if round_trip.is_zero() {
-        return Ok(near);
+/// Returns how long to wait in a second round, if a voter that has not answered is likely to be far away, not offline.
+async fn wait_for_far_voters(client: &Client, near: &[NodeStatus]) -> Option<Duration> {
+    let has_answered = |node: &String| near.iter().any(|status| status.node == *node);
+    let (kv, left) = (client.kv(), client.timeout().left());
+    if let Some(leader) = near.iter().find(|status| status.is_leader) {
+        let answered = leader.voters.iter().filter(|it| has_answered(it)).count();
+        if answered == leader.voters.len() {
+            return None;
+        }
+        // The leader's lease shows that a majority is online.
+        if 2 * answered <= leader.voters.len() {
+            return Some(FIRST_WAIT.min(left));
+        }
+        // A lease is extended for a voter on a slow link.
+        let agreed = kv.with_timeout_or_longer(STATUS_WAIT).settings().await;
+        return (!agreed.ok()?.round_trip().is_zero()).then_some(STATUS_WAIT);
     }
-    let all = client.statuses(client.status_wait(STATUS_WAIT)).await?;
-    Ok(if all.len() > near.len() { all } else { near })
+    // Followers name a leader only while they hear it. A read shows that it is online, and measures the link to it.
+    leader_of(near).filter(|(leader, _)| !has_answered(leader))?;
+    kv.with_timeout_or_longer(left).settings().await.ok()?;
+    Some(STATUS_WAIT)
 }
 
 /// The leader that the newest term's nodes name, and that term.

@@ -66,6 +66,31 @@ fn status_waits_for_a_voter_that_is_much_farther_away_than_the_others() {
     assert!(wait_for(2 * PATIENCE, shows_all), "{}", status());
 }
 
+/// With a failover time the lease is not extended, so it says nothing of the link.
+#[test]
+fn status_waits_for_a_distant_leader_and_for_a_distant_voter_of_its_majority() {
+    for (voters, verdict) in [
+        ("far", "far is leader, 1 of 1 voters online"),
+        ("near,far", "is leader, 2 of 2 voters online"),
+    ] {
+        let mut bench = Bench::start();
+        let path = SlowPath::to(bench.broker().port(), Duration::from_millis(300));
+        let near = format!("{} --metric 1", bench.insecure());
+        let far = format!("--insecure --broker {}", path.url());
+        let _nodes = [("near", near), ("far", far)].map(|(id, flags)| {
+            bench.process(&format!(
+                "node --id {id} --voters {voters} --data-dir {id} --failover 20s {flags}"
+            ))
+        });
+        let status = || bench.ask("status").stdout;
+        let shows_both = || {
+            let page = status();
+            page.contains(verdict) && page.contains("near")
+        };
+        assert!(wait_for(2 * PATIENCE, shows_both), "{}", status());
+    }
+}
+
 #[test]
 fn status_waits_for_a_node_without_a_vote_that_is_farther_away_than_the_voters() {
     let far = Far::with_round_trip(300);
