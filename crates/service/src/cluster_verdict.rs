@@ -317,7 +317,7 @@ impl ClusterFacts {
             ),
             Some(leader) if is_alone && self.reports().next().is_none() => (
                 format!("{leader} votes without the other machine of its pair"),
-                "there is no failover until that machine is back and up to date",
+                "there is no failover until that machine is back and up to date. If it already is, its link may be too slow for the failover time: see its log",
             ),
             Some(leader) if !is_exclusive => (
                 format!("{leader} is not yet the exclusive leader (is_leader)"),
