@@ -414,7 +414,18 @@ impl SplitBrain {
         let is_outrun = node.leads() && self.handshake.told.term >= node.term();
         let outrun_at = is_outrun.then(|| self.handshake.outrun_at.unwrap_or(node.now));
         self.handshake.outrun_at = outrun_at;
-        if !node.leads() || !self.is_unopposed(node) {
+        if !node.leads() {
+            return;
+        }
+        if !self.is_unopposed(node) {
+            // A cluster that has echoed may end, and take its tokens with it, long before a third one echoes. The floor
+            // ranks the histories of a fork, so there it has to wait.
+            let has_echo = self
+                .bid(node)
+                .is_some_and(|bid| self.others.any_echoes(bid));
+            if has_echo && !self.handshake.floors.is_of_fork {
+                self.raise_token_floor(node);
+            }
             return;
         }
         // The term may be that of this leader's successor, which a higher one would depose. A quorum rules that out.
@@ -431,6 +442,10 @@ impl SplitBrain {
             )));
         }
         self.handshake.floors.is_of_fork &= self.handshake.floors.token > node.store.token_floor();
+        self.raise_token_floor(node);
+    }
+
+    fn raise_token_floor(&mut self, node: &Situation<'_>) {
         let is_due = self.lacks_token_floor(node) && node.now >= self.handshake.propose_at;
         if is_due && self.may_raise_floor(node) {
             self.handshake.propose_at = node.now + PROPOSE_AGAIN;

@@ -218,6 +218,11 @@ impl Others {
             })
     }
 
+    /// Whether some foreign node has echoed this bid.
+    pub(super) fn any_echoes(&self, bid: u64) -> bool {
+        self.all().any(|(.., state)| state.report.echo == Some(bid))
+    }
+
     /// Whether a foreign node has bid, or would lead without an echo.
     pub(super) fn may_go_on(&self) -> bool {
         let mut states = self.all().map(|(.., state)| state);
