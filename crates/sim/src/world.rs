@@ -259,7 +259,8 @@ impl World {
                     self.take_over(host, times);
                 }
             }
-            Event::Fall { host, life } if self.hosts[host].life == life => {
+            // A plot that waits for a slow disk may have planned a crash for after the last fault.
+            Event::Fall { host, life } if self.hosts[host].life == life && !self.faults_end => {
                 self.fall(host, Death::Process);
             }
             Event::Fall { .. } => {}
