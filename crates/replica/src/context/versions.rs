@@ -43,15 +43,24 @@ impl Context {
 
     /// Whether this node and all members that are online speak this frame version.
     pub(crate) fn all_speak(&self, version: u8) -> bool {
-        let Some(raft) = &self.raft else { return false };
-        let is_behind = |key: NodeKey| {
-            let speaks = self.endpoint.peers.speaks(key);
-            key != raft.me()
-                && speaks.is_none_or(|speaks| speaks < version)
-                && self.is_responsive(key)
-        };
-        let mut members = raft.configuration().all_members();
-        self.endpoint.speaks() >= version && !members.any(is_behind)
+        self.raft.is_some() && self.versions_below(version).next().is_none()
+    }
+
+    /// Like [`Context::all_speak`], but ignores a member that has never answered this process. Its status may be stale.
+    pub(crate) fn all_that_answered_speak(&self, version: u8) -> bool {
+        self.versions_below(version).flatten().next().is_none()
+    }
+
+    /// The frame versions of this node and of online members that are below `version`, or unknown.
+    fn versions_below(&self, version: u8) -> impl Iterator<Item = Option<u8>> {
+        let members = self.raft.iter();
+        let others = members
+            .flat_map(|raft| raft.configuration().all_members())
+            .filter(|key| *key != self.endpoint.key)
+            .map(|key| (key, self.endpoint.peers.speaks(key)))
+            .filter(move |(key, speaks)| *speaks < Some(version) && self.is_responsive(*key));
+        let own = Some(self.endpoint.speaks()).filter(|speaks| *speaks < version);
+        (own.into_iter().map(Some)).chain(others.map(|(_, speaks)| speaks))
     }
 
     /// Whether a member answers this leader, or has sent this node a message.

@@ -179,7 +179,7 @@ impl Replica {
         // The last node of `elect` that has the keys need not be a member.
         let is_survivor = self.log_end_as_survivor().is_some() && self.cx.reaches_broker();
         // The floor ranks this history above the other, so no crash may separate it from the take-over.
-        let can_raise = self.cx.all_speak(Write::RAISE_VERSION);
+        let can_raise = self.cx.all_that_answered_speak(Write::RAISE_VERSION);
         let input = raft::Input::TakeOver {
             above: terms,
             name: is_survivor.then(|| self.cx.endpoint.name.to_string()),
