@@ -14,6 +14,7 @@ mod operations;
 mod options;
 mod services;
 mod stored;
+mod work;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};

@@ -193,3 +193,8 @@ mod since_d7ad6f4 {
     use raft_over_mqtt::blocking::Kv;
     use raft_over_mqtt::messaging::{ConsumeOptions, ConsumerStatus, LastWill, Properties};
 }
+
+mod since_895e0c56 {
+    use raft_over_mqtt::messaging::NotNow;
+    use raft_over_mqtt::testing::{BrokerQuirks, Link};
+}

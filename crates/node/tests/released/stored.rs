@@ -19,7 +19,7 @@ use super::election::Account;
 use crate::common::{NAMES, SOON, mqtt, start_all, until, within};
 
 /// The releases that have consumers, oldest first.
-const RELEASES: [&str; 2] = ["f4dab55", "d7ad6f4"];
+const RELEASES: [&str; 3] = ["f4dab55", "d7ad6f4", "895e0c56"];
 
 /// The releases whose consumers can count exactly and have dead letters.
 pub(super) const RELEASES_WITH_OPTIONS: &[&str] = RELEASES.split_at(1).1;
@@ -156,7 +156,8 @@ async fn a_filter_that_a_release_recorded_at_the_broker_is_dropped_by_a_new_clus
     for release in RELEASES {
         let consumer = RecordedConsumer::restore(release);
         let retained = consumer.read("retained.txt");
-        let (topic, filters) = retained.trim_end().split_once(' ').unwrap();
+        let mut messages = retained.lines().filter_map(|line| line.split_once(' '));
+        let (topic, filters) = messages.find(|it| it.0.contains("forwarder")).unwrap();
         PlainClient::connect(&consumer.broker.url()).retain(topic, filters);
         consumer.expect_filter_to_be_dropped("empty").await;
     }

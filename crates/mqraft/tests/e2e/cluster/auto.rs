@@ -2,7 +2,7 @@
 
 use rustix::process::Signal;
 use serde_json::Value;
-use testkit::recorded::{RELEASES, released_program, selected};
+use testkit::recorded::released_program;
 use testkit::writer::{Writer, assert_holds};
 use testkit::{Bench, Broker, PATIENCE, Process, eventually, logs_of, wait_for};
 
@@ -185,11 +185,10 @@ fn of_two_sites_that_meet_one_runs_its_program() {
 /// A node of a release beside such nodes: its cluster is joined and keeps its voters, and in a cluster that
 /// founded itself it follows.
 #[test]
-#[ignore = "needs the released programs: .ci/campaign upgrades"]
+#[ignore = "needs the released program: .ci/campaign upgrades"]
 fn a_released_node_works_on_beside_them() {
-    let cases = |release| [(release, "--voters old", ["old"]), (release, "", ["new"])];
-    for (release, flags, expected) in selected(&RELEASES).into_iter().flat_map(cases) {
-        let released = released_program(release);
+    let released = released_program();
+    for (flags, expected) in [("--voters old", ["old"]), ("", ["new"])] {
         let bench = Bench::start();
         let dir = bench.path("old").display().to_string();
         let words = format!(

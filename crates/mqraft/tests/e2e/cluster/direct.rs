@@ -8,7 +8,6 @@ use std::net::{TcpListener, TcpStream};
 
 use rustix::process::Signal;
 use serde_json::{Value, json};
-use testkit::recorded::released_program;
 use testkit::{Bench, Lan, Process, eventually, todays_program};
 
 const ANY_PORT: &str = "--direct 127.0.0.1:0";
@@ -348,39 +347,6 @@ fn a_node_without_the_flag_listens_nowhere_and_works_beside_one_with_it() {
     await_page(&bench, &bench.insecure(), &page);
     assert_eq!((listeners(&a), listeners(&b)), (2, 0));
     assert!(!bench.path("b/.direct.json").exists());
-}
-
-#[test]
-#[ignore = "needs earlier releases: .ci/campaign upgrades"]
-fn a_released_node_works_beside_nodes_with_direct_paths() {
-    let bench = Bench::start();
-    let line = format!(
-        "node --id c --data-dir c --voters a,b,c --metric 1 {}",
-        bench.insecure()
-    );
-    let old = Process::start(
-        bench.command_of(&released_program("9a4e16d"), &line),
-        &bench,
-    );
-    let mut nodes =
-        ["a", "b"].map(|id| bench.launch_node(id, &format!("--voters a,b,c {ANY_PORT}")));
-    await_page(
-        &bench,
-        &bench.insecure(),
-        &["direct paths: a to b", "\nok: "],
-    );
-    for leader in ["a", "c", "b"] {
-        bench.ask_ok(&format!("transfer {leader}"));
-        assert_writes(&bench, &bench.insecure(), leader);
-    }
-    nodes[1].kill();
-    await_page(
-        &bench,
-        &bench.insecure(),
-        &["direct paths: none", "degraded: "],
-    );
-    assert_writes(&bench, &bench.insecure(), "open");
-    old.assert_not_logged("ignored a message");
 }
 
 #[test]

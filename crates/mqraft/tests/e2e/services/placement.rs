@@ -270,7 +270,7 @@ fn a_service_stays_listed_after_a_shutdown_but_not_after_ctrl_c() {
 
 /// A machine of a release has priority 100, and neither gives way nor is passed over.
 #[test]
-#[ignore = "needs the released programs: .ci/campaign upgrades"]
+#[ignore = "needs the released program: .ci/campaign upgrades"]
 fn a_released_machine_takes_part_in_a_service() {
     let plant = Plant::start();
     let a = plant.machine("a", PATIENT);
@@ -280,7 +280,7 @@ fn a_released_machine_takes_part_in_a_service() {
         "run --name {NAME} --id old {PATIENT} {}",
         plant.bench.insecure()
     );
-    let mut old = plant.bench.command_of(&released_program("4ff7981"), &words);
+    let mut old = plant.bench.command_of(&released_program(), &words);
     old.args(["--", "sh", "-c", &program()]);
     let mut old = Process::start(old, &plant.bench);
     plant.expect(&old, |it| it.standbys[0].machine == "old");

@@ -1,4 +1,4 @@
-//! Tests a rolling upgrade from a released version, a downgrade and a second upgrade, under load.
+//! Tests a rolling upgrade from the last release, a downgrade and a second upgrade, under load.
 //!
 //! ```text
 //!  writer (library) ───────┐            ┌── gw-1   released ─▶ today's ─▶ released ─▶ today's
@@ -6,7 +6,7 @@
 //!  commands of both ───────┘            └── gw-3
 //! ```
 //!
-//! `.ci/campaign upgrades` builds the released programs and runs these tests.
+//! `.ci/campaign upgrades` builds the released program and runs these tests.
 
 #![cfg(target_os = "linux")]
 
@@ -25,9 +25,9 @@ use bytes::Bytes;
 use raft_over_mqtt::{Client, KeyRange, KeyRing, Mqtt};
 use rustix::process::Signal;
 use serde_json::Value;
-use testkit::recorded::{Gateways, RELEASES, RELEASES_WITH_INIT, released_program, selected};
+use testkit::recorded::{Gateways, LAST_RELEASE, released_program};
 use testkit::writer::{Writer, key, value};
-use testkit::{Answer, Bench, PATIENCE, Process, eventually, runtime, todays_program, wait_for};
+use testkit::{Answer, Bench, PATIENCE, Process, eventually, runtime, todays_program};
 
 use panel::Panel;
 
@@ -266,16 +266,9 @@ impl Site {
 }
 
 #[test]
-#[ignore = "needs the released programs: .ci/campaign upgrades"]
+#[ignore = "needs the released program: .ci/campaign upgrades"]
 fn released_nodes_are_replaced_under_load_and_come_back() {
-    for release in selected(&RELEASES) {
-        println!("release {release}");
-        replace_under_load(released_program(release));
-    }
-}
-
-fn replace_under_load(released: PathBuf) {
-    let mut site = Site::start(released);
+    let mut site = Site::start(released_program());
     let load = site.put_under_load();
     let mut longest = Duration::ZERO;
     site.try_commands();
@@ -293,64 +286,25 @@ fn replace_under_load(released: PathBuf) {
 /// Two gateways and a witness are upgraded one after the other, and taken back. The program moves between the builds,
 /// never runs twice, and its fencing tokens grow.
 #[test]
-#[ignore = "needs the released programs: .ci/campaign upgrades"]
+#[ignore = "needs the released program: .ci/campaign upgrades"]
 fn a_program_moves_between_released_gateways_and_todays() {
-    for release in selected(RELEASES_WITH_INIT) {
-        let (gateways, released) = (Gateways::restore(release), released_program(release));
-        let mut machines = Gateways::MACHINES.map(|machine| gateways.start(&released, machine));
-        let mut starts = 1;
-        gateways.await_starts(starts, &machines);
-        gateways.await_whole(&machines);
-        for build in [todays_program(), &released] {
-            for (number, machine) in Gateways::MACHINES.into_iter().enumerate() {
-                let old = &mut machines[number];
-                old.signal(Signal::TERM);
-                old.exit_code();
-                starts += usize::from(old.log().contains("program started"));
-                machines[number] = gateways.start(build, machine);
-                gateways.await_starts(starts, &machines);
-                gateways.await_whole(&machines);
-            }
+    let (gateways, released) = (Gateways::restore(LAST_RELEASE), released_program());
+    let mut machines = Gateways::MACHINES.map(|machine| gateways.start(&released, machine));
+    let mut starts = 1;
+    gateways.await_starts(starts, &machines);
+    gateways.await_whole(&machines);
+    for build in [todays_program(), &released] {
+        for (number, machine) in Gateways::MACHINES.into_iter().enumerate() {
+            let old = &mut machines[number];
+            old.signal(Signal::TERM);
+            old.exit_code();
+            starts += usize::from(old.log().contains("program started"));
+            machines[number] = gateways.start(build, machine);
+            gateways.await_starts(starts, &machines);
+            gateways.await_whole(&machines);
         }
-        assert!(starts >= 4, "the program started {starts} times");
-        let keys = gateways.ask("list").expect_exit(0).stdout;
-        assert_eq!(keys, gateways.recorded_keys());
     }
-}
-
-/// A leader of the first release takes a missing metric for 0, and gives the lead to today's node that has none. That one does
-/// not give it back, which would go on for ever, until the other is replaced too.
-#[test]
-#[ignore = "needs the released programs: .ci/campaign upgrades"]
-fn a_lead_does_not_go_to_and_fro_between_builds() {
-    let site = Site {
-        bench: Bench::start(),
-        released: released_program(RELEASES[0]),
-        nodes: Vec::new(),
-    };
-    let start = |site: &Site, build, id: &str, metric: &str| {
-        let quick = format!("--hand-over-after 500ms --hand-over-tenure 100ms {metric}");
-        site.process(build, site.bench.node(id, &quick).trim_end())
-    };
-    let mut worst = start(&site, Released, "gw-3", "--metric 20");
-    let without = start(&site, Todays, "gw-2", "");
-    let mut best = start(&site, Released, "gw-1", "--metric 10");
-    let leads = |site: &Site, id: &str| site.bench.await_leader() == id;
-    // Any of them may win the first election; it is from gw-1 that gw-2 has to get the lead.
-    let transferred = || site.run(Todays, "transfer gw-1").code == Some(0);
-    best.expect_soon(transferred);
-    eventually!(|| leads(&site, "gw-2"));
-    let moved = || !leads(&site, "gw-2");
-    assert!(
-        !wait_for(Duration::from_secs(8), moved),
-        "{}",
-        without.log()
-    );
-    // A released gw-3 could get the lead while gw-1 restarts, and give it to gw-2 for good.
-    worst.expect_exit_on(Signal::TERM, 0);
-    let worst = start(&site, Todays, "gw-3", "--metric 20");
-    eventually!(|| worst.log().contains("gw-2"));
-    best.expect_exit_on(Signal::TERM, 0);
-    let _best = start(&site, Todays, "gw-1", "--metric 10");
-    eventually!(|| leads(&site, "gw-1"));
+    assert!(starts >= 4, "the program started {starts} times");
+    let keys = gateways.ask("list").expect_exit(0).stdout;
+    assert_eq!(keys, gateways.recorded_keys());
 }

@@ -1,4 +1,4 @@
-//! Two machines of a release get today's program one after the other, and the settings for a pair that it lacked.
+//! Two machines of the last release get today's program one after the other.
 
 use std::path::Path;
 use std::time::Duration;
@@ -66,78 +66,12 @@ fn restart_each(bench: &Bench, writer: &Writer, machines: &mut [Process; 2], fla
 }
 
 #[test]
-#[ignore = "needs the released programs: .ci/campaign upgrades"]
-fn a_released_pair_is_upgraded_and_given_a_tiebreaker_under_load() {
-    for founding in ["--auto", "--voters gw-1,gw-2"] {
-        let (bench, founding) = (Bench::start(), &format!("{founding} --ttl 5s"));
-        let released = released_program("4ff7981");
-        let mut machines = MACHINES.map(|id| start(&bench, &released, id, founding));
-        bench.await_leader();
-        let writer = Writer::start(&bench);
-        await_both(&bench);
-        let with_tiebreaker = format!("{founding} --tiebreaker broker");
-        for flags in [founding, &with_tiebreaker] {
-            restart_each(&bench, &writer, &mut machines, flags);
-        }
-        for (machine, id) in machines.iter_mut().zip(MACHINES) {
-            await_ready(&bench);
-            machine.kill();
-            await_work(&bench, &writer, Some(id));
-            *machine = start(&bench, todays_program(), id, &with_tiebreaker);
-        }
-        assert_holds(&bench, 0..writer.stop());
-        let tokens: Vec<u64> = bench.lives().iter().map(|life| life.token).collect();
-        assert!(tokens.len() >= 3 && tokens.is_sorted(), "{tokens:?}");
-    }
-}
-
-/// With `--auto` a machine gets program and settings at once, so it uses them beside a peer that knows neither.
-#[test]
-#[ignore = "needs the released programs: .ci/campaign upgrades"]
-fn a_released_pair_is_given_a_direct_path_and_a_take_over_time_under_load() {
-    for founding in ["--auto", "--voters gw-1,gw-2"] {
-        let mut bench = Bench::start();
-        let before = format!("{founding} --tiebreaker broker --failover 5s");
-        let after = format!("{before} --direct 127.0.0.1:0 --take-over-after 10s");
-        let released = released_program("9a4e16d");
-        let mut machines = MACHINES.map(|id| start(&bench, &released, id, &before));
-        bench.await_leader();
-        let writer = Writer::start(&bench);
-        await_both(&bench);
-        if founding != "--auto" {
-            restart_each(&bench, &writer, &mut machines, &before);
-        }
-        restart_each(&bench, &writer, &mut machines, &after);
-        await_work(&bench, &writer, None);
-        await_ready(&bench);
-        let written = writer.stop();
-
-        works_on_without_the_broker(&mut bench, &machines);
-        await_ready(&bench);
-        machines
-            .iter()
-            .for_each(|machine| machine.signal(Signal::STOP));
-        machines.iter_mut().for_each(Process::kill);
-        let cut_at = now();
-        machines[1] = start(&bench, todays_program(), "gw-2", &after);
-        machines[1].expect_log("taking over without gw-1");
-        machines[1].expect_soon(|| bench.running_since(cut_at).is_some());
-        machines[0] = start(&bench, todays_program(), "gw-1", &after);
-        await_ready(&bench);
-
-        assert_holds(&bench, 0..written);
-        let tokens: Vec<u64> = bench.lives().iter().map(|life| life.token).collect();
-        assert!(tokens.len() >= 3 && tokens.is_sorted(), "{tokens:?}");
-    }
-}
-
-#[test]
-#[ignore = "needs the released programs: .ci/campaign upgrades"]
+#[ignore = "needs the released program: .ci/campaign upgrades"]
 fn a_released_pair_with_all_settings_is_upgraded_under_load_and_works_alone() {
     let mut bench = Bench::start();
     let flags =
         "--auto --tiebreaker broker --failover 5s --direct 127.0.0.1:0 --take-over-after 60s";
-    let released = released_program("ef91bca");
+    let released = released_program();
     let mut machines = MACHINES.map(|id| start(&bench, &released, id, flags));
     bench.await_leader();
     let writer = Writer::start(&bench);

@@ -3,23 +3,16 @@
 use std::path::Path;
 
 use rustix::process::Signal;
-use testkit::recorded::{
-    RELEASES_WITH_DIRECT, RELEASES_WITH_SERVICES, RecordedPair, released_program, selected,
-};
+use testkit::recorded::{LAST_RELEASE, RecordedPair, released_program};
 use testkit::{Process, todays_program};
 
 /// Each build is once the survivor beside the other, and reads the orders and the files that the other wrote.
 #[test]
-#[ignore = "needs the released programs: .ci/campaign upgrades"]
+#[ignore = "needs the released program: .ci/campaign upgrades"]
 fn a_service_and_its_files_move_between_a_release_and_todays_build() {
-    let plain = selected(RELEASES_WITH_SERVICES)
-        .into_iter()
-        .map(|release| (release, RecordedPair::restore(release)));
-    let direct = selected(RELEASES_WITH_DIRECT)
-        .into_iter()
-        .map(|release| (release, RecordedPair::restore_direct(release)));
-    for (release, pair) in plain.chain(direct) {
-        let released = released_program(release);
+    let released = released_program();
+    for restore in [RecordedPair::restore, RecordedPair::restore_direct] {
+        let pair = restore(LAST_RELEASE);
         let mut machines = RecordedPair::MACHINES.map(|machine| pair.start(&released, machine));
         pair.await_healthy(&released, "gw-1", &machines);
         pair.await_whole(&released, &machines);

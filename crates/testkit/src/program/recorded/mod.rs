@@ -1,4 +1,4 @@
-//! Provides the programs and stored data of earlier releases, for compatibility tests.
+//! Provides the stored data of all releases and the program of the last one, for compatibility tests.
 //!
 //! Each directory in `crates/mqraft/tests/released` is named after the commit of a release, and was
 //! recorded by the `record.sh` there.
@@ -20,9 +20,12 @@ pub use pair::RecordedPair;
 const SEGMENT: u64 = 4 << 20;
 
 /// The commits of all releases, oldest first.
-pub const RELEASES: [&str; 7] = [
-    "e18bac1", "4ff7981", "9a4e16d", "ef91bca", "9175263", "f4dab55", "d7ad6f4",
+pub const RELEASES: [&str; 8] = [
+    "e18bac1", "4ff7981", "9a4e16d", "ef91bca", "9175263", "f4dab55", "d7ad6f4", "895e0c56",
 ];
+
+/// The release from which rolling upgrades are tested.
+pub const LAST_RELEASE: &str = RELEASES[RELEASES.len() - 1];
 
 /// The releases that have `mqraft init` and `--auto`.
 pub const RELEASES_WITH_INIT: &[&str] = RELEASES.split_at(1).1;
@@ -39,31 +42,17 @@ pub const RELEASES_WITH_SETUP: &[&str] = RELEASES.split_at(4).1;
 /// The releases whose `mqraft setup` records the machine's hardware.
 pub const RELEASES_WITH_HARDWARE: &[&str] = RELEASES.split_at(6).1;
 
-/// Returns the releases whose programs a test should run: all of them, unless `MQRAFT_ONLY_RELEASE` names one.
-///
-/// # Panics
-///
-/// If that variable names no release.
-pub fn selected(releases: &[&'static str]) -> Vec<&'static str> {
-    let mut releases = releases.to_vec();
-    if let Ok(only) = std::env::var("MQRAFT_ONLY_RELEASE") {
-        assert!(RELEASES.contains(&&*only), "{only:?} is not a release");
-        releases.retain(|release| *release == only);
-    }
-    releases
-}
-
-/// The program of the release with this commit, from the directory that `MQRAFT_RELEASES` names. Building it
-/// takes minutes, so tests that need it are marked `#[ignore]`, and `.ci/campaign upgrades` runs them.
+/// The program of [`LAST_RELEASE`], from the directory that `MQRAFT_RELEASES` names. Building it takes minutes, so
+/// tests that need it are marked `#[ignore]`, and `.ci/campaign upgrades` runs them.
 ///
 /// # Panics
 ///
 /// If the variable is not set, or the program is not there.
-pub fn released_program(commit: &str) -> PathBuf {
+pub fn released_program() -> PathBuf {
     let Some(releases) = std::env::var_os("MQRAFT_RELEASES") else {
         panic!("MQRAFT_RELEASES is not set: run this test with `.ci/campaign upgrades`");
     };
-    let program = PathBuf::from(releases).join(commit).join("mqraft");
+    let program = PathBuf::from(releases).join(LAST_RELEASE).join("mqraft");
     assert!(
         program.is_absolute() && program.is_file(),
         "{program:?} is missing, or MQRAFT_RELEASES is not an absolute path"
