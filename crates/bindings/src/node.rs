@@ -54,10 +54,9 @@ impl Node {
     pub(crate) async fn start(options: &Options, stall: Stall) -> Result<Node, Failure> {
         let (events, own) = mpsc::channel(EVENTS);
         let (presence_events, presence) = mpsc::channel(1);
-        let builder = options.node()?;
-        let data_dir = builder.checked_data_dir()?;
-        let data_dir = std::path::absolute(&data_dir).unwrap_or(data_dir);
-        let raft = builder.start().await?;
+        let raft = options.node()?.start().await?;
+        let data_dir =
+            std::path::absolute(raft.data_dir()).unwrap_or_else(|_| raft.data_dir().into());
         let mut tasks = JoinSet::new();
         tasks.spawn(tell_lead(raft.passive(), events.clone()));
         let (peers, name) = (raft.presence_manager(), options.id()?);

@@ -12,7 +12,7 @@ pub use crate::json_api::{JsonApi, JsonChanges, JsonReply};
 pub use crate::log::outage::Outage;
 pub use crate::log::stderr::WarningLimit;
 pub use crate::runtime::abandoned::remove_abandoned;
-pub use crate::runtime::default_dir::dir_named;
+pub use crate::runtime::dir_names::dir_named;
 pub use crate::runtime::fence::fence_process_group;
 pub use crate::runtime::system_state::is_stopping as is_system_stopping;
 #[cfg(all(unix, feature = "sync-dir"))]

@@ -119,6 +119,10 @@ pub enum Error {
     /// The data directory cannot be opened.
     #[error(transparent)]
     Open(#[from] store::OpenError),
+    /// The node has no [`data_dir`](crate::NodeBuilder::data_dir), and cannot tell whether the keys in a default directory
+    /// belong to its cluster. The message names the directories.
+    #[error("{}", in_own_terms(.0))]
+    AmbiguousDataDir(String),
     /// A write to the data directory failed, and the node has stopped.
     #[error("the disk failed: {0}")]
     Disk(Arc<store::WriteError>),
@@ -379,6 +383,7 @@ impl Error {
             Error::File { .. } | Error::Snapshot { .. } | Error::Copy(_) => ErrorKind::File,
             Error::Connect(_) => ErrorKind::Broker,
             Error::Open(_)
+            | Error::AmbiguousDataDir(_)
             | Error::Disk(_)
             | Error::Formation(_)
             | Error::Unfinished(_)

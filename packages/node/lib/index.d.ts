@@ -614,8 +614,8 @@ export class RaftNode extends State<NodeEvents> {
 
   /**
    * Starts a node for leader election and presence. The lowest `metric` leads, down to the last node left. It needs no
-   * voters, a `dataDir` only if you store keys, and a cluster key only for a broker on another machine. On a clustered
-   * or bridged broker, set `replicas`.
+   * voters, a `dataDir` only if keys must outlast a container or a change of user, and a cluster key only for a broker
+   * on another machine. On a clustered or bridged broker, set `replicas`.
    */
   static elect(broker: string | string[], name: string, options?: ElectOptions): Promise<RaftNode>;
   /** Starts a node whose cluster forms as the options say: with `auto`, `join`, `voters` or `expectVoters`. */

@@ -1,4 +1,5 @@
-//! The background checks of a node of `elect`: it warns that it trusts the broker, and removes the topics of abandoned names.
+//! What a node of `elect` asks of its broker apart from its session: it warns that it trusts the broker, removes the topics of
+//! abandoned names, and finds out which cluster the broker has.
 //!
 //! Each uses a connection of its own and gives up silently, because a broker may answer a forbidden topic by hanging up.
 
@@ -7,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use mqtt::{Event, Events, Incoming, Publisher, Qos, SessionSetup};
-use replica::{Name, Topics};
+use replica::{LeaderRecord, Name, Topics};
 use tokio::time::timeout;
 
 use super::identity::{SYSTEM_TOPICS, identify};
@@ -22,6 +23,9 @@ const SYSTEM_PAUSE: Duration = Duration::from_secs(2);
 const STATUS_PAUSE: Duration = Duration::from_millis(100);
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// How long the start of a node may wait for the topic `leader`.
+const START_TIMEOUT: Duration = Duration::from_secs(10);
 
 const MAX_MESSAGES: usize = 1_024;
 
@@ -183,6 +187,25 @@ fn offline_node(message: &Incoming, topics: &Topics) -> Option<Name> {
 }
 
 /// Begins to connect and to subscribe. The broker may refuse some of the filters.
+/// Returns the message that the broker retains on the topic `leader`.
+pub(crate) async fn leader_record(endpoint: &Endpoint, topics: &Topics) -> Option<LeaderRecord> {
+    let (publisher, mut events) = connect(endpoint, &[&topics.leader()]).await?;
+    let reading = async {
+        // The broker may be starting too, so a failed attempt is not the end.
+        let mut limit = START_TIMEOUT;
+        loop {
+            match timeout(limit, events.next()).await.ok()?? {
+                Event::Message(message) => return LeaderRecord::parse(&message.payload),
+                Event::Subscribed { .. } | Event::SubscribeRefused { .. } => limit = SYSTEM_PAUSE,
+                _ => {}
+            }
+        }
+    };
+    let record = timeout(START_TIMEOUT, reading).await;
+    publisher.disconnect().await;
+    record.ok()?
+}
+
 async fn connect(endpoint: &Endpoint, filters: &[&str]) -> Option<(Publisher, Events)> {
     let (options, id) = (endpoint.options().await.ok()?, endpoint.client_id().ok()?);
     let (publisher, events) = mqtt::connect(options, move |_| {

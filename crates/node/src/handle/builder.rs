@@ -15,6 +15,7 @@ use crate::direct::setting::ListAddresses;
 use crate::error::{Error, Result};
 use crate::handle::node::RaftNode;
 use crate::log::LogFunction;
+use crate::runtime::default_dir::DefaultDir;
 use crate::timeout::Timeout;
 
 /// The default topic prefix.
@@ -52,6 +53,8 @@ pub struct NodeBuilder {
     pub(crate) has_leader_work: bool,
     pub(crate) data_dir: Option<PathBuf>,
     pub(crate) has_default_data_dir: bool,
+    /// Chosen at the start, if there is no `data_dir`.
+    pub(crate) default_dir: Option<DefaultDir>,
     pub(crate) metric: Option<f64>,
     pub(crate) tags: Vec<(String, String)>,
     pub(crate) failover: Option<Duration>,
@@ -139,9 +142,11 @@ impl RaftNode {
     /// - The node uses [`refound`](NodeBuilder::refound), and the broker as [`tiebreaker`](NodeBuilder::tiebreaker).
     /// - The lead follows a metric that is better by a fifth or more within a second, unless the metric has swung that
     ///   far eight times in a minute. Any other difference must last for 3.5 s.
-    /// - The data directory is below `$XDG_STATE_HOME/raft-over-mqtt` or `~/.local/state/raft-over-mqtt`, and its path
-    ///   depends on the broker's address, the cluster and the name. Set [`data_dir`](NodeBuilder::data_dir) if you store
-    ///   keys, so that they do not depend on that address.
+    /// - The data directory is below `$XDG_STATE_HOME/raft-over-mqtt` or `~/.local/state/raft-over-mqtt`, with one for each
+    ///   broker, cluster and name. The node keeps its keys if the broker's address is spelt differently. If it cannot tell
+    ///   whether stored keys belong to this broker, `start` fails with [`Error::AmbiguousDataDir`].
+    /// - If neither folder is writable, the directory is a temporary one. The node then refuses to write keys, unless it
+    ///   is [`ephemeral`](NodeBuilder::ephemeral).
     ///
     /// # Names that change
     ///
@@ -203,6 +208,7 @@ impl RaftNode {
             has_leader_work: true,
             data_dir: None,
             has_default_data_dir: false,
+            default_dir: None,
             metric: None,
             tags: Vec::new(),
             failover: None,

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -60,6 +61,7 @@ pub(crate) struct Configured {
     pub(crate) messaging: Messaging,
     /// `PREFIX/CLUSTER`
     pub(crate) topic_root: String,
+    pub(crate) data_dir: PathBuf,
     pub(crate) has_replicas: bool,
     pub(crate) metric: Mutex<Metric>,
     pub(crate) election_timeout: Duration,
@@ -552,6 +554,12 @@ impl RaftNode {
     #[doc(hidden)]
     pub async fn allows_sessions(&self) -> bool {
         self.shared.allows_sessions().await
+    }
+
+    /// Returns the data directory. For the packages in other languages.
+    #[doc(hidden)]
+    pub fn data_dir(&self) -> &Path {
+        &self.configured.data_dir
     }
 
     pub(crate) fn topic_root(&self) -> &str {

@@ -18,8 +18,8 @@ use mqtt::rt::spawn_blocking;
 use raft::Time;
 use replica::{
     Availability, Backlog, Bequest, Effect, Environment, Event, FrameError, Input, KeyRing,
-    LeaderTask, Link, Name, PairEvent, Publish, Refused, Replica, SessionPlan, StopReason, Token,
-    Trouble,
+    LeaderTask, Link, Name, Operation, PairEvent, Publish, Refused, Replica, RequestError,
+    SessionPlan, StopReason, Token, Trouble,
 };
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::JoinHandle;
@@ -70,6 +70,8 @@ pub(crate) struct Driver {
     pub(crate) volatile: Option<String>,
     /// Whether this is a node of `elect` that has not yet seen a user's key.
     pub(crate) awaits_keys: bool,
+    /// Why this node takes no writes of user keys from its program.
+    pub(crate) refusal_of_keys: Option<String>,
     pub(crate) state: DriverState,
 }
 
@@ -575,6 +577,15 @@ impl Driver {
                 let gone = self.state.watchers.add(token, answer).into_iter();
                 self.state.inputs.extend(gone.map(Input::Unwatch));
                 self.state.inputs.push(Input::Watch { token, range, from });
+            }
+            Some(Ask::Request {
+                operation: Operation::Write(write),
+                answer,
+                ..
+            }) if let Some(why) = &self.refusal_of_keys
+                && write.may_store_user_key() =>
+            {
+                let _ = answer.send(Err(RequestError::Refused(why.clone())));
             }
             Some(Ask::Request {
                 operation,

@@ -8,6 +8,7 @@
 pub(crate) mod abandoned;
 mod broker_sessions;
 pub(crate) mod default_dir;
+pub(crate) mod dir_names;
 pub(crate) mod disk_watch;
 pub(crate) mod driver;
 pub(crate) mod fence;

@@ -18,7 +18,7 @@ use tokio::task::JoinSet;
 use crate::boxed::{Boxed, boxed, unblock};
 use crate::brokers::client_id::ClientId;
 use crate::brokers::connection::Mqtt;
-use crate::brokers::inspection::{remove_abandoned_topics, warn_of_trusted_broker};
+use crate::brokers::inspection::{leader_record, remove_abandoned_topics, warn_of_trusted_broker};
 use crate::brokers::links::Links;
 use crate::brokers::setup::{self, checked, node_subscriptions, random};
 use crate::clock;
@@ -38,7 +38,7 @@ use crate::log::{ClusterLog, Hook, Log};
 use crate::messaging::{Endpoint, Messaging};
 use crate::runtime::abandoned::remove_abandoned;
 use crate::runtime::broker_sessions::BrokerSessions;
-use crate::runtime::default_dir;
+use crate::runtime::default_dir::{self, DefaultDir};
 use crate::runtime::driver::{Driver, DriverState, End, SharedPlan};
 use crate::runtime::fence::Fence;
 use crate::runtime::idle_runtime;
@@ -125,6 +125,9 @@ impl NodeBuilder {
     /// the runtime is running, so use [`start_blocking`](Self::start_blocking) in a program that is otherwise
     /// synchronous.
     ///
+    /// There is one exception. If a default data directory holds keys for another broker address, the node asks the broker
+    /// whether they belong to its cluster, and waits up to 10 s for the answer.
+    ///
     /// # Errors
     /// Fails if a setting is invalid, or if the data directory cannot be opened. [`RaftNode::stopped`] reports later
     /// failures.
@@ -142,6 +145,9 @@ impl NodeBuilder {
                 stderr: Arc::default(),
             };
             log.stderr.set_on(self.stderr_warnings);
+            if self.data_dir.is_none() && self.has_default_data_dir {
+                self.default_dir = Some(self.choose_default_dir(&log).await?);
+            }
             let begun = self.begin(Changed::default(), None, &log).await?;
             let dir = &begun.checked.data_dir;
             let history = SideFile::Work.read(dir).await.unwrap_or_default();
@@ -150,6 +156,21 @@ impl NodeBuilder {
                 .restore(dir.join(SideFile::Work.name()), &history);
             Ok(self.spawn(begun, shared, log))
         })
+    }
+
+    async fn choose_default_dir(&self, log: &Log) -> Result<DefaultDir> {
+        let topics = Topics::new(&self.prefix, &self.names()?.cluster)?;
+        // A broker that the node may not use is not asked either.
+        self.checked_ring()?;
+        // The node has no session yet that this one could end.
+        let endpoint = Endpoint::new(self.mqtt.clone(), log.clone(), Some(false));
+        let leader = leader_record(&endpoint, &topics);
+        self.locate_default_dir()?.choose(leader).await
+    }
+
+    fn locate_default_dir(&self) -> Result<DefaultDir> {
+        let root = format!("{}/{}", self.prefix, self.cluster);
+        DefaultDir::locate(&self.mqtt, &root, &self.id)
     }
 
     /// `former` is the node id and the bequest of the node that this one replaces in the process.
@@ -253,16 +274,12 @@ impl NodeBuilder {
         Ok(checked)
     }
 
-    /// Returns the data directory that the node will use. For the packages in other languages.
-    #[doc(hidden)]
-    pub fn checked_data_dir(&self) -> Result<PathBuf> {
-        match &self.data_dir {
-            Some(dir) => Ok(dir.clone()),
-            None if self.has_default_data_dir => {
-                let root = format!("{}/{}", self.prefix, self.cluster);
-                default_dir::choose(&self.mqtt.first().broker, &root, &self.id)
-            }
-            None => Err(Error::Missing(
+    fn checked_data_dir(&self) -> Result<PathBuf> {
+        match (&self.data_dir, &self.default_dir) {
+            (Some(dir), _) => Ok(dir.clone()),
+            (None, Some(dir)) => Ok(dir.path.clone()),
+            (None, None) if self.has_default_data_dir => Ok(self.locate_default_dir()?.path),
+            (None, None) => Err(Error::Missing(
                 "a node needs a data directory: what it promises must outlive the process",
             )),
         }
@@ -369,9 +386,7 @@ impl NodeBuilder {
             bequest: match bequest {
                 Some(bequest) => bequest,
                 None if storage.is_ephemeral() => Bequest::default().resuming(resumption),
-                None => {
-                    Bequest::of_machine(self.keys_on_machine(checked).await).resuming(resumption)
-                }
+                None => Bequest::of_machine(self.keys_on_machine().await).resuming(resumption),
             },
             services: service::RECORDS,
             ..Config::new(id.clone(), identity.key, cluster.clone(), voters.clone())
@@ -399,14 +414,9 @@ impl NodeBuilder {
     }
 
     /// The keys that a node with the default data directory finds under other names.
-    async fn keys_on_machine(&self, checked: &Checked) -> Option<replica::KeysOnDisk> {
-        if self.data_dir.is_some() {
-            return None;
-        }
-        let (own, root) = (checked.data_dir.clone(), checked.topics.root().to_owned());
-        unblock(move || default_dir::keys_beside(&own, &root))
-            .await
-            .ok()?
+    async fn keys_on_machine(&self) -> Option<replica::KeysOnDisk> {
+        let own = self.default_dir.clone()?;
+        unblock(move || own.keys_beside()).await.ok()?
     }
 
     /// Leaves the node to its task.
@@ -446,6 +456,7 @@ impl NodeBuilder {
         ));
         let configured = Configured {
             messaging: messaging.clone(),
+            data_dir: begun.checked.data_dir.clone(),
             has_replicas: self.replicas.is_some(),
             topic_root: begun.checked.topics.root().to_owned(),
             log: log.clone(),
@@ -587,6 +598,9 @@ impl NodeBuilder {
             log: log.clone(),
             volatile: opened.volatile,
             awaits_keys: self.mode.is_elect(),
+            refusal_of_keys: (self.default_dir.as_ref())
+                .filter(|_| self.storage != Some(Storage::Ephemeral))
+                .and_then(DefaultDir::refusal_of_keys),
             state: DriverState::default(),
         };
         driver.cluster_log.refounds = self.mode.is_elect();

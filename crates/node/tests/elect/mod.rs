@@ -1,5 +1,6 @@
 //! Tests `RaftNode::elect` with real processes, brokers and blocked threads.
 
+mod default_dir;
 mod events;
 mod keys;
 mod surroundings;

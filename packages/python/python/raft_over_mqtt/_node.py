@@ -340,9 +340,9 @@ class RaftNode(State):
         """Make a node for leader election and presence: `async with RaftNode.elect("mqtt://localhost", "gw-1")`.
 
         The node with the lowest `metric` leads, down to the last one left. It needs no voters, a `data_dir` only if
-        you store keys, and a cluster key only if the broker is on another machine. The options are those of the
-        constructor, and each overrides a default of this mode. Give all nodes the same `failover` and
-        `election_timeout`, or two can lead at once.
+        keys must outlast a container or a change of user, and a cluster key only if the broker is on another machine.
+        The options are those of the constructor, and each overrides a default of this mode. Give all nodes the same
+        `failover` and `election_timeout`, or two can lead at once.
 
         The broker must be one process, which `single_broker` declares. On a clustered or bridged one, set `replicas` to
         the most processes that ever run at once: a leader then needs more than half that many. `ephemeral` declares
