@@ -12,6 +12,7 @@ use std::path::{Path, PathBuf};
 use crate::error::replaced;
 use crate::files;
 use crate::sys::{self, FileExt, leave_to_owner};
+use crate::unsynced::Tracker;
 
 /// One flat directory of files.
 pub trait Disk {
@@ -285,13 +286,15 @@ impl Disk for RealDisk {
             .read(true)
             .write(!self.read_only)
             .open(self.path.join(name))?;
-        Ok(RealFile { file })
+        let tracker = Tracker::find(&self.path, name);
+        Ok(RealFile { file, tracker })
     }
 
     fn create(&self, name: &str) -> io::Result<RealFile> {
         self.check_directory()?;
         let file = self.make(name, sys::data_options().truncate(true))?;
-        Ok(RealFile { file })
+        let tracker = Tracker::find(&self.path, name).inspect(Tracker::clear);
+        Ok(RealFile { file, tracker })
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
@@ -314,6 +317,8 @@ impl Disk for RealDisk {
 #[derive(Debug)]
 pub struct RealFile {
     file: File,
+    /// `None` outside of tests that simulate power cuts.
+    tracker: Option<Tracker>,
 }
 
 impl DiskFile for RealFile {
@@ -326,10 +331,16 @@ impl DiskFile for RealFile {
     }
 
     fn write_all_at(&self, bytes: &[u8], offset: u64) -> io::Result<()> {
+        if let Some(tracker) = &self.tracker {
+            tracker.before_write(&self.file, offset, bytes.len())?;
+        }
         self.file.write_all_at(bytes, offset)
     }
 
     fn sync_data(&self) -> io::Result<()> {
+        if let Some(tracker) = &self.tracker {
+            tracker.clear();
+        }
         self.file.sync_data()
     }
 }

@@ -65,6 +65,7 @@ mod segment;
 mod snapshot;
 mod store;
 mod sys;
+mod unsynced;
 
 pub use crash::{Counts, CrashDisk, CrashFile, Crashed};
 pub use disk::{Disk, DiskFile, LOCK, RealDisk, RealFile};
@@ -74,3 +75,4 @@ pub use identity::Identity;
 pub use recover::TornTail;
 pub use store::{Recovered, Store, StoreOptions};
 pub use sys::{leave_to_owner, rename};
+pub use unsynced::UnsyncedWrites;

@@ -42,6 +42,22 @@ struct Client {
     disconnected_at: Option<Instant>,
 }
 
+impl Client {
+    /// Returns a copy of the session, as if its connection had ended without a will.
+    fn saved(&self) -> Client {
+        Client {
+            name: self.name.clone(),
+            will: None,
+            filters: self.filters.clone(),
+            outbox: self.outbox.saved(),
+            news: Arc::default(),
+            leaves: false,
+            expiry_secs: self.expiry_secs,
+            disconnected_at: Some(self.disconnected_at.unwrap_or_else(Instant::now)),
+        }
+    }
+}
+
 /// What to write to a client.
 pub(super) struct Outgoing {
     pub(super) bytes: BytesMut,
@@ -81,6 +97,27 @@ impl Hub {
         for client in state.clients.values_mut() {
             client.outbox.restart(quirks);
         }
+    }
+
+    /// Returns a copy with the retained messages and the persistent sessions, and without connections.
+    pub(super) fn saved(&self) -> Hub {
+        let state = self.state();
+        let mut saved = State {
+            quirks: state.quirks,
+            last: state.last,
+            retained: state.retained.clone(),
+            ..State::default()
+        };
+        let clients = state.clients.iter();
+        for (&number, client) in clients.filter(|(_, it)| it.expiry_secs > 0 && !it.leaves) {
+            for (filter, wish) in &client.filters {
+                saved.subscribers.add(number, filter, *wish);
+            }
+            saved.names.insert(client.name.clone(), number);
+            saved.clients.insert(number, client.saved());
+        }
+        let state = Mutex::new(saved);
+        Hub { state }
     }
 
     /// A client has connected. An earlier one of its name has to go.

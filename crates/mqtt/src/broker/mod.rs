@@ -120,6 +120,11 @@ impl BrokerCore {
         self.0.restart();
     }
 
+    /// Returns a separate broker with copies of the retained messages and persistent sessions.
+    pub fn saved(&self) -> BrokerCore {
+        BrokerCore(Arc::new(self.0.saved()))
+    }
+
     /// Serves one client until its connection ends.
     pub async fn serve(&self, stream: DuplexStream) {
         let (from, to) = tokio::io::split(stream);

@@ -23,7 +23,7 @@ pub(super) struct Outbox {
 }
 
 /// The QoS 1 messages of a session, which pass from one connection to the next.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Backlog {
     /// Messages that were sent, with their packet ids.
     unacknowledged: VecDeque<(u16, Message)>,
@@ -94,6 +94,13 @@ impl Outbox {
     /// Holds messages back, because the connection has ended.
     pub(super) fn suspend(&mut self) {
         (self.receive_maximum, self.bytes) = (0, BytesMut::new());
+    }
+
+    /// Returns a suspended copy.
+    pub(super) fn saved(&self) -> Outbox {
+        let mut saved = Outbox::new(self.protocol, 0, self.max_packet);
+        saved.backlog = self.backlog.clone();
+        saved
     }
 
     pub(super) fn restart(&mut self, quirks: BrokerQuirks) {

@@ -22,6 +22,7 @@ pub(super) struct Message {
 }
 
 /// A message that the broker holds back: retained, or queued for a slow client.
+#[derive(Clone)]
 pub(super) struct Stored {
     pub(super) message: Message,
     since: Instant,

@@ -58,6 +58,14 @@ pub fn is_simulated() -> bool {
     false
 }
 
+/// Returns whether the calling task's process is simulated, and its writes to the disk must never finish.
+pub fn is_disk_stalled() -> bool {
+    #[cfg(feature = "simulation")]
+    return Process::current().is_some_and(|it| it.is_disk_stalled());
+    #[cfg(not(feature = "simulation"))]
+    false
+}
+
 /// Returns a generator for jitter and names. It is not suitable for secrets.
 pub(crate) fn rng() -> fastrand::Rng {
     #[cfg(feature = "simulation")]

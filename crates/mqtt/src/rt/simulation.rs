@@ -3,6 +3,7 @@
 use std::cell::RefCell;
 use std::io;
 use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
@@ -93,6 +94,7 @@ pub struct Process(Arc<ProcessState>);
 struct ProcessState {
     boot_id: u64,
     tasks: Mutex<Tasks>,
+    is_disk_stalled: AtomicBool,
     /// Tasks must not see the real clock while they outlive the test's cluster.
     _simulation: Arc<Simulation>,
 }
@@ -109,6 +111,7 @@ impl Process {
         Process(Arc::new(ProcessState {
             boot_id,
             tasks: Mutex::default(),
+            is_disk_stalled: AtomicBool::new(false),
             _simulation: simulation,
         }))
     }
@@ -121,6 +124,15 @@ impl Process {
     /// Returns the id of the machine's boot.
     pub fn boot_id(&self) -> u64 {
         self.0.boot_id
+    }
+
+    /// Makes [`is_disk_stalled`](super::is_disk_stalled) true for the rest of this process.
+    pub fn stall_disk(&self) {
+        self.0.is_disk_stalled.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn is_disk_stalled(&self) -> bool {
+        self.0.is_disk_stalled.load(Ordering::Relaxed)
     }
 
     /// Spawns a task in this process. It never runs if the process has been killed.

@@ -107,6 +107,7 @@ impl Writer {
         match &mut self.backend {
             // Sending fails only if the writer thread has exited, and it has already reported its error.
             Backend::Thread(jobs, _) => drop(jobs.send(job)),
+            Backend::Inline(_) if mqtt::rt::is_disk_stalled() => {}
             Backend::Inline(disk) => match disk.write(&mut std::iter::once(job)) {
                 true => while disk.tidy() {},
                 false => self.backend = Backend::Stopped,

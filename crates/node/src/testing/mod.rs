@@ -56,6 +56,7 @@ mod link;
 #[cfg(test)]
 mod lone_node;
 mod network;
+mod storage;
 
 use std::fmt;
 use std::path::PathBuf;
@@ -63,6 +64,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use mqtt::rt::{self, Simulation};
+use store::UnsyncedWrites;
 use tempfile::TempDir;
 use tokio::task::{AbortHandle, JoinHandle};
 use tokio::time::Instant;
@@ -74,6 +76,8 @@ pub use self::link::Link;
 #[cfg(test)]
 pub(crate) use self::lone_node::lone_node;
 use self::network::Network;
+#[doc(hidden)]
+pub use self::storage::{BrokerImage, DiskImage};
 use crate::brokers::connection::Mqtt;
 use crate::client::Client;
 use crate::error::Result;
@@ -129,8 +133,10 @@ struct Machine {
     process: Option<Process>,
     /// The simulated process that was killed last. Its tasks may still hold the data directory.
     killed: Option<rt::Process>,
-    /// Whether the next start gets an empty data directory.
-    is_wiped: bool,
+    /// Replaces the data directory at the next start.
+    next_disk: Option<DiskImage>,
+    /// Empty in real time, where the node writes on a thread of its own.
+    unsynced: UnsyncedWrites,
 }
 
 /// A node and its tasks. Dropping it kills the node.
@@ -306,7 +312,8 @@ impl TestCluster {
             boot_id: self.boots,
             process: None,
             killed: None,
-            is_wiped: false,
+            next_disk: None,
+            unsynced: UnsyncedWrites::track(self.data_dir(self.machines.len())),
         });
     }
 
@@ -346,7 +353,7 @@ impl TestCluster {
     }
 
     /// Like [`kill`](Self::kill), but the node's connections go silent instead of closing. The broker therefore
-    /// publishes its Last Will only after the keep-alive has run out.
+    /// publishes its Last Will only after the keep-alive has run out. On virtual time, unsynced writes to its log are lost.
     #[track_caller]
     pub fn cut_power(&mut self, name: &str) {
         self.link(name).go_silent();
@@ -354,13 +361,14 @@ impl TestCluster {
         let index = self.index(name);
         self.boots += 1;
         self.machines[index].boot_id = self.boots;
+        let undone = self.machines[index].unsynced.undo();
+        undone.expect("cannot write to the data directory");
     }
 
     /// Gives a node an empty data directory at its next [restart](Self::restart), as a new disk or container has.
     #[track_caller]
     pub fn wipe_disk(&mut self, name: &str) {
-        let index = self.index(name);
-        self.machines[index].is_wiped = true;
+        self.restore_disk(name, DiskImage::default());
     }
 
     /// Starts a node again with the data that it had stored. If it is still running, it is killed first.
@@ -372,9 +380,9 @@ impl TestCluster {
         if let Some(killed) = &self.machines[index].killed {
             killed.wait().await;
         }
-        let dir = self.data_dir(index);
-        if std::mem::take(&mut self.machines[index].is_wiped) && dir.exists() {
-            std::fs::remove_dir_all(dir).expect("cannot remove the data directory");
+        if let Some(image) = self.machines[index].next_disk.take() {
+            let written = image.write(&self.data_dir(index));
+            written.expect("cannot replace the data directory");
         }
         let process = self.launch(index).await;
         self.machines[index].process.insert(process).node.clone()

@@ -52,7 +52,15 @@ impl Network {
     }
 
     pub(super) fn wipe_broker(&mut self) {
-        self.data = BrokerCore::default();
+        self.replace_data(BrokerCore::default());
+    }
+
+    pub(super) fn data(&self) -> &BrokerCore {
+        &self.data
+    }
+
+    pub(super) fn replace_data(&mut self, data: BrokerCore) {
+        self.data = data;
         self.data.set_quirks(self.quirks);
     }
 
