@@ -1,8 +1,12 @@
 //! Draws a plan from a seed.
 
+mod storage;
+
 use fastrand::Rng;
 
-use crate::plan::{Broker, Consumer, Count, Event, Filters, Options, Plan, Step, Target, Work};
+use crate::plan::{
+    Broker, Consumer, Count, Counter, Event, Filters, Options, Plan, Step, Target, Work,
+};
 
 const LARGE_READING: usize = 300_000;
 
@@ -43,6 +47,7 @@ impl Plan {
             options,
             broker: Broker::default(),
             work,
+            counter: None,
             steps: Vec::new(),
         };
         plan.steps = draw_steps(rng, &plan, 1 + seed as usize % 3);
@@ -64,7 +69,21 @@ impl Plan {
             plan.broker.retains_nothing &=
                 consumer.count.is_none() && !consumer.retained && !consumer.availability;
         }
+        if one_in(rng, 3) {
+            plan.draw_storage_faults(rng);
+        } else if plan.has_keys() && rng.bool() {
+            plan.counter = Some(Counter::draw(rng));
+        }
         plan
+    }
+}
+
+impl Counter {
+    fn draw(rng: &mut Rng) -> Counter {
+        Counter {
+            locks: rng.bool(),
+            takes_over: rng.bool(),
+        }
     }
 }
 

@@ -63,7 +63,7 @@ pub(crate) fn longest_lease(plan: &Plan) -> u64 {
 }
 
 /// Returns the longest MQTT keep-alive of the plan's nodes.
-fn keep_alive(plan: &Plan) -> u64 {
+pub(crate) fn keep_alive(plan: &Plan) -> u64 {
     let times = failover_times(plan).flatten();
     times.map(|it| (it / 2).max(5_000)).fold(3_000, u64::max)
 }
@@ -102,7 +102,13 @@ fn wait_for_safety(plan: &Plan, event: Event, lease: u64) -> Option<u64> {
     let start = START_ROUND_TRIPS * plan.longest_round_trip();
     let (target, away, remembers) = match event {
         Event::Poison { .. } | Event::Outage { .. } => return None,
-        Event::Reset { .. } | Event::Backlog { .. } => return Some(0),
+        Event::Return
+        | Event::LoseDisk { .. }
+        | Event::Restore { .. }
+        | Event::Copy { .. }
+        | Event::PowerCutInWrite { .. }
+        | Event::BrokerRestored { .. } => unreachable!("a storage fault has only the loose bound"),
+        Event::Reset { .. } | Event::Backlog { .. } | Event::Backup => return Some(0),
         Event::Rollout { surges, .. } if surges || nodes > 1 => return Some(0),
         Event::Rollout { new_names, .. } => {
             (Target::All, RESTART_DELAY + start, has_memory && !new_names)

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use tokio::time::Instant;
 
-use crate::plan::Event;
+use crate::plan::{Event, Plan};
 
 /// One observation. Messages are numbered in the order in which they were published.
 #[derive(Clone, Debug, PartialEq)]
@@ -26,6 +26,56 @@ pub(crate) enum Fact {
     Started {
         node: String,
         failover: Option<u64>,
+    },
+    /// A node's process has ended.
+    Down(String),
+    /// A node cannot reach the broker for up to this long.
+    CutOff {
+        node: String,
+        time: u64,
+    },
+    /// A node will find this on its disk when it next starts.
+    Disk {
+        node: String,
+        data: Data,
+    },
+    /// A machine has been taken away with its disk.
+    Removed(String),
+    /// The broker has stopped, and will start with this data.
+    BrokerDown(Data),
+    BrokerUp,
+    /// A node's `status()` lists other voters than before.
+    Voters {
+        node: String,
+        voters: Vec<String>,
+    },
+    /// An increment of the counter that began at this time has returned this sum.
+    Wrote {
+        node: String,
+        began: u64,
+        value: i64,
+    },
+    Read {
+        node: String,
+        began: u64,
+        value: i64,
+    },
+    /// A request for the counter or the lock has failed.
+    RequestFailed {
+        node: String,
+        error: String,
+    },
+    /// A node has received a fencing token, which was given out at `began` or later.
+    Token {
+        kind: TokenKind,
+        node: String,
+        began: u64,
+        token: u64,
+    },
+    /// A node has called `take_over`.
+    TakeOver(String),
+    TookOver {
+        error: Option<String>,
     },
     /// A node has begun its work, or a call of its handler.
     Begun(String),
@@ -64,6 +114,35 @@ pub(crate) enum Fact {
     },
     /// The sum of the exact counters at the end.
     Counted(u64),
+}
+
+impl Fact {
+    /// Whether this shows that the keys were available.
+    pub(crate) fn proves_keys(&self, plan: &Plan) -> bool {
+        match self {
+            Fact::Wrote { .. } => true,
+            Fact::Handled(numbers) => {
+                !numbers.is_empty() && plan.consumer().is_some_and(|it| it.count.is_some())
+            }
+            _ => false,
+        }
+    }
+}
+
+/// What a disk, or the broker's file, holds after an event.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum Data {
+    Kept,
+    Empty,
+    /// An earlier state.
+    Restored,
+}
+
+/// Tokens of different kinds cannot be compared.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) enum TokenKind {
+    Leader,
+    Claim,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -124,6 +203,15 @@ impl Recorder {
     pub(crate) fn record_at(&self, at: u64, fact: Fact) {
         let facts = &mut self.history().0;
         facts.insert(facts.partition_point(|(time, _)| *time <= at), (at, fact));
+    }
+
+    pub(crate) fn record_leader(&self, node: &str, token: u64) {
+        self.record(Fact::Token {
+            kind: TokenKind::Leader,
+            node: node.to_owned(),
+            began: self.now(),
+            token,
+        });
     }
 
     /// Records that a node works until the guard is dropped.

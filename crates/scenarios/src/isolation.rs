@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::judges::{CLEAR, Finding, judge};
+use crate::judges::{CLEAR, Finding, Judgement, judge};
 use crate::plan::Plan;
 
 /// The real time after which a run counts as hung.
@@ -20,13 +20,14 @@ const TIMEOUT: Duration = Duration::from_secs(600);
 
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Outcome {
-    pub(crate) findings: Vec<Finding>,
+    pub(crate) judgement: Judgement,
     pub(crate) trace: String,
 }
 
 impl Outcome {
     pub(crate) fn finding(&self, signature: &str) -> Option<&Finding> {
-        self.findings.iter().find(|it| it.signature == signature)
+        let mut findings = self.judgement.findings.iter();
+        findings.find(|it| it.signature == signature)
     }
 
     pub(crate) fn fingerprint(&self) -> u64 {
@@ -64,7 +65,10 @@ pub(crate) fn attempt(plan: &Plan) -> io::Result<Outcome> {
         margin: CLEAR,
     };
     Ok(Outcome {
-        findings: vec![finding],
+        judgement: Judgement {
+            findings: vec![finding],
+            ..Judgement::default()
+        },
         trace: String::new(),
     })
 }
@@ -87,7 +91,7 @@ pub(crate) fn child() -> io::Result<()> {
         let runtime = builder.enable_time().start_paused(true).build();
         let history = runtime.expect("a runtime").block_on(crate::run::run(&plan));
         Outcome {
-            findings: judge(&plan, &history),
+            judgement: judge(&plan, &history),
             trace: history.to_string(),
         }
     });

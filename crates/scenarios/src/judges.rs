@@ -1,18 +1,27 @@
-//! The six judges. They see only the plan and the history, and know nothing of the implementation.
+//! The judges. They see only the plan and the history, and know nothing of the implementation.
 
+mod durable;
 mod exact;
+mod growing_tokens;
+mod losses;
 mod never_two;
 mod progress;
 mod prompt;
 mod quiet_log;
+mod shortfalls;
 mod true_verdict;
 
-use std::collections::BTreeMap;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
+use self::losses::{Loss, losses};
+use self::shortfalls::shortfalls;
+use crate::exemption::Exemption;
 use crate::floor::longest_lease;
-use crate::history::{Fact, History, Phase};
+use crate::history::{Data, Fact, History, Phase};
 use crate::plan::{Event, Plan};
 use crate::timeline::Timeline;
 
@@ -30,6 +39,14 @@ pub(crate) struct Finding {
     pub(crate) detail: String,
     /// By how many milliseconds a time was exceeded, up to `CLEAR`. A violation without a time has `CLEAR`.
     pub(crate) margin: u64,
+}
+
+/// What the judges say of one run.
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct Judgement {
+    pub(crate) findings: Vec<Finding>,
+    /// The exemptions without which there would be further findings.
+    pub(crate) exemptions: BTreeSet<Exemption>,
 }
 
 /// A phase of the run, with the times at which it began, its faults ended and the next phase began.
@@ -61,25 +78,39 @@ struct Court<'a> {
     history: &'a History,
     timeline: Timeline,
     spans: Vec<Span>,
+    /// The times in which half of the voters' disks were gone.
+    shortfalls: Vec<Range<u64>>,
+    losses: Vec<Loss>,
     /// The clearest finding of each signature.
     findings: BTreeMap<String, Finding>,
+    exemptions: RefCell<BTreeSet<Exemption>>,
 }
 
-pub(crate) fn judge(plan: &Plan, history: &History) -> Vec<Finding> {
+pub(crate) fn judge(plan: &Plan, history: &History) -> Judgement {
+    let spans = spans(plan, history);
+    let shortfalls = shortfalls(plan, history, &spans);
     let mut court = Court {
         plan,
         history,
         timeline: Timeline::of(plan, history),
-        spans: spans(plan, history),
+        spans,
+        losses: losses(plan, history, &shortfalls),
+        shortfalls,
         findings: BTreeMap::new(),
+        exemptions: RefCell::default(),
     };
     court.never_two();
     court.exact();
+    court.durable();
+    court.growing_tokens();
     court.prompt();
     court.progress();
     court.true_verdict();
     court.quiet_log();
-    court.findings.into_values().collect()
+    Judgement {
+        findings: court.findings.into_values().collect(),
+        exemptions: court.exemptions.into_inner(),
+    }
 }
 
 fn spans(plan: &Plan, history: &History) -> Vec<Span> {
@@ -157,6 +188,25 @@ impl Court<'_> {
         } else {
             "lead"
         }
+    }
+
+    /// Names the worst that happened to the disks in this time, for a signature.
+    fn damage(&self, time: Range<u64>) -> &'static str {
+        let facts = self.history.0.iter().filter(|(at, _)| time.contains(at));
+        let damages = facts.map(|(_, fact)| match fact {
+            Fact::Disk {
+                data: Data::Restored,
+                ..
+            } => (2, "old-disk"),
+            Fact::Disk { .. } | Fact::Removed(_) => (1, "lost-disk"),
+            _ => (0, "intact-disks"),
+        });
+        damages.max().map_or("intact-disks", |(_, name)| name)
+    }
+
+    /// Records that a violation is accepted.
+    fn exempt(&self, exemption: Exemption) {
+        self.exemptions.borrow_mut().insert(exemption);
     }
 
     fn find(&mut self, signature: &[&str], detail: String) {

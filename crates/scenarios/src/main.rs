@@ -3,7 +3,9 @@
 //! A seed draws a [`plan`], [`run`] carries it out on a `TestCluster`, and the [`judges`] read its [`history`].
 //! `docs/internals/scenarios.md` explains how to use the results.
 
+mod counter;
 mod draw;
+mod exemption;
 mod floor;
 mod history;
 mod isolation;
@@ -90,7 +92,10 @@ fn trace(plans: impl IntoIterator<Item = Plan>, known: &List) -> io::Result<bool
     for plan in plans {
         let outcome = attempt(&plan)?;
         println!("{}{}", outcome.trace, serde_json::to_string(&plan)?);
-        for finding in &outcome.findings {
+        for exemption in &outcome.judgement.exemptions {
+            println!("exempt: {exemption:?}");
+        }
+        for finding in &outcome.judgement.findings {
             println!("{}: {}", finding.signature, finding.detail);
             is_known &= known.explains(&finding.signature);
         }

@@ -18,6 +18,8 @@ pub(crate) struct Plan {
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) broker: Broker,
     pub(crate) work: Work,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) counter: Option<Counter>,
     pub(crate) steps: Vec<Step>,
 }
 
@@ -116,6 +118,18 @@ pub(crate) struct Consumer {
     pub(crate) filters: Filters,
 }
 
+/// A counter that every node increments and reads beside its work.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct Counter {
+    /// Whether the nodes also take a lock now and then.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) locks: bool,
+    /// Whether a node calls `take_over` when the keys have long failed, and the missing nodes are off.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) takes_over: bool,
+}
+
 /// How a consumer subscribes to the devices.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -176,6 +190,35 @@ pub(crate) enum Event {
         target: Target,
         down: u64,
     },
+    /// The machines that were replaced start again with their disks, beside their successors.
+    Return,
+    /// The processes are killed, and start again under the same names with empty disks.
+    LoseDisk {
+        target: Target,
+        down: u64,
+    },
+    /// The directories of the running nodes, and the broker's file, are saved.
+    Backup,
+    /// The processes are killed, and start again with the directories of the last backup.
+    Restore {
+        target: Target,
+        down: u64,
+    },
+    /// A further machine runs for this long, with the name and a copy of the directory of a running node.
+    Copy {
+        target: Target,
+        time: u64,
+    },
+    /// The disks finish no write for the time `stall`, and then the power fails.
+    PowerCutInWrite {
+        target: Target,
+        stall: u64,
+        down: u64,
+    },
+    /// The broker is away, and returns with the file of the last backup.
+    BrokerRestored {
+        time: u64,
+    },
     Reset {
         target: Target,
     },
@@ -231,10 +274,11 @@ impl Plan {
 
     /// Whether the program stores keys, for which its nodes wait rather than lose them.
     pub(crate) fn has_keys(&self) -> bool {
-        match self.work {
+        let in_work = match self.work {
             Work::Lead { stores_key } => stores_key,
             Work::Consume(consumer) => consumer.count.is_some(),
-        }
+        };
+        in_work || self.counter.is_some()
     }
 
     pub(crate) fn longest_round_trip(&self) -> u64 {
@@ -299,11 +343,35 @@ impl Event {
         )
     }
 
+    pub(crate) fn needs_consumer(self) -> bool {
+        matches!(
+            self,
+            Event::Backlog { .. } | Event::Poison { .. } | Event::Outage { .. }
+        )
+    }
+
+    /// Whether the event takes stored data away or brings old data back. No floor is known from then on.
+    pub(crate) fn is_storage_fault(self) -> bool {
+        matches!(
+            self,
+            Event::Return
+                | Event::LoseDisk { .. }
+                | Event::Restore { .. }
+                | Event::Copy { .. }
+                | Event::PowerCutInWrite { .. }
+                | Event::BrokerRestored { .. }
+        )
+    }
+
     pub(crate) fn target(self) -> Option<Target> {
         match self {
             Event::Crash { target, .. }
             | Event::PowerCut { target, .. }
             | Event::Replace { target, .. }
+            | Event::LoseDisk { target, .. }
+            | Event::Restore { target, .. }
+            | Event::Copy { target, .. }
+            | Event::PowerCutInWrite { target, .. }
             | Event::Reset { target }
             | Event::Silence { target }
             | Event::Stall { target, .. } => Some(target),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use raft_over_mqtt::RaftNode;
@@ -10,8 +10,9 @@ use raft_over_mqtt::messaging::{ConsumeOptions, Message, Output};
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::time::sleep;
 
+use crate::counter;
 use crate::history::{Fact, Recorder};
-use crate::plan::{Consumer, Count, Filters, Work};
+use crate::plan::{Consumer, Count, Counter, Filters, Work};
 use crate::sensor::{DEAD_LETTERS, DEVICES, Kind, Reading};
 
 /// The prefix of the keys whose sum is the exact count.
@@ -32,11 +33,32 @@ pub(crate) struct Surroundings {
 }
 
 /// Runs the work until the node is shut down. After an error the process exits.
-pub(crate) async fn main(node: RaftNode, work: Work, around: Surroundings) {
-    let name = node.name().to_owned();
-    let result = match work {
-        Work::Lead { stores_key } => lead(node, stores_key, around.recorder.clone()).await,
-        Work::Consume(consumer) => consume(node, consumer, around.clone()).await,
+///
+/// `name` is that of the machine, which differs from the node's on a copy.
+pub(crate) async fn main(
+    node: RaftNode,
+    name: String,
+    work: Work,
+    counter: Option<Counter>,
+    around: Surroundings,
+) {
+    let working = async {
+        let (node, name, around) = (node.clone(), name.clone(), around.clone());
+        match work {
+            Work::Lead { stores_key } => lead(node, name, stores_key, around.recorder).await,
+            Work::Consume(consumer) => consume(node, name, consumer, around).await,
+        }
+    };
+    let counting = async {
+        if let Some(counter) = counter {
+            counter::run(&node, &name, counter, &around.recorder).await;
+        }
+        std::future::pending().await
+    };
+    let result = tokio::select! {
+        biased;
+        result = working => result,
+        result = counting => result,
     };
     if let Err(error) = result {
         let (node, error) = (name.clone(), error.to_string());
@@ -45,20 +67,30 @@ pub(crate) async fn main(node: RaftNode, work: Work, around: Surroundings) {
     }
 }
 
-async fn lead(node: RaftNode, stores_key: bool, recorder: Recorder) -> Result<(), Error> {
-    let name = node.name().to_owned();
+async fn lead(
+    node: RaftNode,
+    name: String,
+    stores_key: bool,
+    recorder: Recorder,
+) -> Result<(), Error> {
     node.try_lead(async move |leadership| {
         let _working = recorder.working(&name);
+        recorder.record_leader(&name, leadership.token().0);
         if stores_key {
             // The work does not depend on this write.
-            let _ = leadership.kv().add("rounds", 1).await;
+            let _ = counter::increment(&leadership.kv(), &name, &recorder).await;
         }
         std::future::pending().await
     })
     .await
 }
 
-async fn consume(node: RaftNode, consumer: Consumer, around: Surroundings) -> Result<(), Error> {
+async fn consume(
+    node: RaftNode,
+    name: String,
+    consumer: Consumer,
+    around: Surroundings,
+) -> Result<(), Error> {
     let mut options = ConsumeOptions::default()
         .exactly_once(consumer.count.is_some())
         .batch_wait(Duration::from_millis(consumer.batch_wait))
@@ -77,8 +109,14 @@ async fn consume(node: RaftNode, consumer: Consumer, around: Surroundings) -> Re
         Filters::Widening if around.is_new_version.load(Ordering::Relaxed) => vec!["devices/#"],
         Filters::One | Filters::Widening => vec!["devices/+"],
     };
-    let name = node.name().to_owned();
-    let handler = move |batch, out| handle(batch, out, name.clone(), consumer, around.clone());
+    let last_token = Arc::new(AtomicU64::new(0));
+    let handler = move |batch, out: Output| {
+        let token = out.token().0;
+        if last_token.swap(token, Ordering::Relaxed) != token {
+            around.recorder.record_leader(&name, token);
+        }
+        handle(batch, out, name.clone(), consumer, around.clone())
+    };
     match consumer.batch {
         Some(limit) => {
             let handler = async move |batch, out| handler(batch, out).await;

@@ -6,13 +6,13 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use raft_over_mqtt::kv::KeyRange;
-use raft_over_mqtt::testing::Link;
+use raft_over_mqtt::testing::{BrokerImage, Link};
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::time::timeout;
 
-use crate::floor::longest_lease;
-use crate::history::{Fact, History, Phase, Recorder};
-use crate::plan::{Event, Plan};
+use crate::floor::{keep_alive, longest_lease};
+use crate::history::{Data, Fact, History, Phase, Recorder};
+use crate::plan::{Event, Plan, Target};
 use crate::program::{COUNTERS, Surroundings};
 use crate::sensor::{Kind, Sensor};
 use crate::site::Site;
@@ -47,11 +47,22 @@ const LAST_PROBE: u64 = 8_000;
 /// How long a run goes on without any work.
 const GIVE_UP: u64 = 180_000;
 
+/// How long the keys must have failed before a program calls `take_over`. One call takes less.
+const TAKE_OVER_AFTER: u64 = 35_000;
+
 /// Something that is scheduled to happen.
 enum Action {
     Start(usize),
     /// Starts a machine under a new name.
     StartAnew(usize),
+    CutPower {
+        index: usize,
+        down: u64,
+    },
+    RemoveCopy {
+        copy: usize,
+        original: usize,
+    },
     Resume(Link),
     StartBroker,
     EndOutage,
@@ -83,6 +94,7 @@ struct Run<'a> {
     successors: BTreeMap<usize, Action>,
     /// `None` while the broker is away, before a consumer has started, and for work that is no consumer.
     sensor: Option<Sensor>,
+    broker_backup: Option<BrokerImage>,
     published: u64,
     next_tick: u64,
 }
@@ -106,6 +118,7 @@ pub(crate) async fn run(plan: &Plan) -> History {
         scheduled: 0,
         successors: BTreeMap::new(),
         sensor: None,
+        broker_backup: None,
         published: 0,
         next_tick: TICK,
     };
@@ -193,15 +206,44 @@ impl Run<'_> {
                     self.restarts.remove(&index);
                     match event {
                         Event::Crash { .. } => self.schedule(down, Action::Start(index)),
-                        _ => self.schedule(down, Action::StartAnew(index)),
+                        _ => {
+                            self.site.put_aside(index);
+                            self.schedule(down, Action::StartAnew(index));
+                        }
                     }
                 }
             }
             Event::PowerCut { target, down } => {
                 for index in self.site.choose(target) {
-                    self.site.cut_power(index);
-                    self.restarts.remove(&index);
-                    self.schedule(down, Action::Start(index));
+                    self.cut_power(index, down);
+                }
+            }
+            Event::PowerCutInWrite {
+                target,
+                stall,
+                down,
+            } => {
+                for index in self.site.choose(target) {
+                    let machine = &self.site.machines[index];
+                    if machine.node.is_some() {
+                        self.site.cluster.stall_disk(&machine.name);
+                    }
+                    self.schedule(stall, Action::CutPower { index, down });
+                }
+            }
+            Event::LoseDisk { target, down } => self.change_disks(target, down, Site::wipe),
+            Event::Restore { target, down } => self.change_disks(target, down, Site::restore),
+            Event::Return => self.site.bring_back().await,
+            Event::Backup => {
+                self.site.back_up();
+                self.broker_backup = Some(self.site.cluster.save_broker());
+            }
+            Event::Copy { target, time } => {
+                for original in self.site.choose(target) {
+                    if let Some(copy) = self.site.copy(original) {
+                        self.site.start(copy).await;
+                        self.schedule(time, Action::RemoveCopy { copy, original });
+                    }
                 }
             }
             Event::Reset { target } => self
@@ -209,25 +251,24 @@ impl Run<'_> {
                 .choose(target)
                 .iter()
                 .for_each(|it| self.link(*it).reset()),
-            Event::Silence { target } => self
-                .site
-                .choose(target)
-                .iter()
-                .for_each(|it| self.link(*it).go_silent()),
+            Event::Silence { target } => {
+                for index in self.site.choose(target) {
+                    self.link(index).go_silent();
+                    self.record_cut_off(index, 2 * keep_alive(self.plan));
+                }
+            }
             Event::Stall { target, time } => {
                 for index in self.site.choose(target) {
                     self.link(index).stall();
+                    self.record_cut_off(index, time);
                     self.schedule(time, Action::Resume(self.link(index)));
                 }
             }
             Event::BrokerAway { time, keeps_data } => {
-                self.sensor = None;
-                match keeps_data {
-                    true => self.site.cluster.stop_broker_keeping_data().await,
-                    false => self.site.cluster.stop_broker().await,
-                }
-                self.schedule(time, Action::StartBroker);
+                let data = if keeps_data { Data::Kept } else { Data::Empty };
+                self.stop_broker(data, time).await;
             }
+            Event::BrokerRestored { time } => self.stop_broker(Data::Restored, time).await,
             Event::Rollout {
                 new_names,
                 surges,
@@ -275,19 +316,71 @@ impl Run<'_> {
         }
     }
 
+    fn cut_power(&mut self, index: usize, down: u64) {
+        self.site.cut_power(index);
+        self.restarts.remove(&index);
+        self.schedule(down, Action::Start(index));
+    }
+
+    /// Kills processes, and changes their disks. They stay down for `down`, even if they were due to start sooner.
+    fn change_disks(&mut self, target: Target, down: u64, change: fn(&mut Site, usize)) {
+        for index in self.site.choose(target) {
+            self.site.kill(index);
+            change(&mut self.site, index);
+            self.restarts.remove(&index);
+            self.agenda
+                .retain(|_, it| !matches!(it, Action::Start(due) if *due == index));
+            self.schedule(down, Action::Start(index));
+        }
+    }
+
+    async fn stop_broker(&mut self, data: Data, time: u64) {
+        self.sensor = None;
+        let cluster = &mut self.site.cluster;
+        match (data, &self.broker_backup) {
+            (Data::Kept, _) => cluster.stop_broker_keeping_data().await,
+            (Data::Restored, Some(image)) => cluster.restore_broker(image),
+            (Data::Restored, None) | (Data::Empty, _) => cluster.stop_broker().await,
+        }
+        self.record(Fact::BrokerDown(data));
+        self.schedule(time, Action::StartBroker);
+    }
+
+    fn record_cut_off(&self, index: usize, time: u64) {
+        let node = self.site.machines[index].name.clone();
+        self.record(Fact::CutOff { node, time });
+    }
+
+    /// Whether the keys have long failed although the network works, so that the missing nodes must be off.
+    fn needs_take_over(&self) -> bool {
+        let (now, history) = (self.now(), self.around.recorder.history());
+        let mut recent = (history.0.iter().rev()).take_while(|(at, _)| now < at + TAKE_OVER_AFTER);
+        let is_news = |fact: &Fact| {
+            matches!(
+                fact,
+                Fact::Wrote { .. } | Fact::TakeOver(_) | Fact::Started { .. }
+            )
+        };
+        let ends_outage = |it: &Action| matches!(it, Action::Resume(_) | Action::StartBroker);
+        !recent.any(|(_, fact)| is_news(fact)) && !self.agenda.values().any(ends_outage)
+    }
+
     async fn act(&mut self, action: Action) {
         match action {
             Action::Start(index) => self.site.start(index).await,
             Action::StartAnew(index) => {
                 if self.site.machines[index].node.is_none() {
                     self.link(index).resume();
+                    self.record(Fact::Removed(self.site.machines[index].name.clone()));
                     self.site.rename(index);
                     self.site.start(index).await;
                 }
             }
+            Action::CutPower { index, down } => self.cut_power(index, down),
+            Action::RemoveCopy { copy, original } => self.site.remove_copy(copy, original),
             Action::Resume(link) => link.resume(),
             Action::StartBroker => {
-                self.record(Fact::Action("the broker starts".to_owned()));
+                self.record(Fact::BrokerUp);
                 self.site.cluster.start_broker().await;
                 if self.sensor.is_none() {
                     self.sensor = self.connect_sensor().await;
@@ -377,6 +470,9 @@ impl Run<'_> {
             if (tick * TICK).is_multiple_of(PROBE_INTERVAL) {
                 let turn = (tick * TICK / PROBE_INTERVAL) as usize;
                 self.site.probe(turn % self.plan.round_trips.len());
+                if self.plan.counter.is_some_and(|it| it.takes_over) && self.needs_take_over() {
+                    self.site.take_over();
+                }
             }
         }
     }
@@ -402,6 +498,7 @@ impl Run<'_> {
             }
             let is_dead = timeline
                 .stopped_since()
+                .or(timeline.keys_failing_since())
                 .is_some_and(|it| it.max(since) + GIVE_UP <= now);
             if is_dead || since + timeout <= now {
                 return false;

@@ -63,12 +63,17 @@ impl Search {
             }
             let outcome = attempt(&plan)?;
             runs += 1;
-            clean += usize::from(outcome.findings.is_empty());
+            clean += usize::from(outcome.judgement.findings.is_empty());
             if self.fingerprints {
-                let signatures: Vec<_> = outcome.findings.iter().map(|it| &it.signature).collect();
+                let signatures: Vec<_> = outcome
+                    .judgement
+                    .findings
+                    .iter()
+                    .map(|it| &it.signature)
+                    .collect();
                 println!("seed {seed}: {:016x} {signatures:?}", outcome.fingerprint());
             }
-            for finding in outcome.findings {
+            for finding in outcome.judgement.findings {
                 if self.details {
                     println!("{}: {} in {json}", finding.signature, finding.detail);
                 }

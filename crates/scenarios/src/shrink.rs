@@ -1,6 +1,6 @@
 //! Makes a failing plan as simple as it can be while it keeps its finding.
 
-use crate::plan::{Broker, Consumer, Event, Filters, Options, Plan, Target, Work};
+use crate::plan::{Broker, Consumer, Counter, Event, Filters, Options, Plan, Target, Work};
 
 /// Applies simplifications one at a time, for as long as one of them keeps the plan failing.
 pub(crate) fn shrink(mut plan: Plan, fails: impl Fn(&Plan) -> bool) -> Plan {
@@ -73,6 +73,25 @@ fn simpler(plan: &Plan) -> Vec<Plan> {
     ];
     for change in quirks {
         add(&|it| change(&mut it.broker));
+    }
+    let counters: [fn(Counter) -> Option<Counter>; 3] = [
+        |_| None,
+        |it| Some(Counter { locks: false, ..it }),
+        |it| {
+            Some(Counter {
+                takes_over: false,
+                ..it
+            })
+        },
+    ];
+    for change in counters {
+        add(&|it| it.counter = it.counter.and_then(change));
+    }
+    if plan
+        .consumer()
+        .is_some_and(|_| !plan.events().any(Event::needs_consumer))
+    {
+        add(&|it| it.work = Work::Lead { stores_key: false });
     }
     if let Work::Lead { .. } = plan.work {
         add(&|it| it.work = Work::Lead { stores_key: false });

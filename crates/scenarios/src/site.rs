@@ -1,24 +1,33 @@
 //! The machines of a run, each with a supervisor that restarts its program.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
 use raft_over_mqtt::config::Version;
-use raft_over_mqtt::testing::TestCluster;
+use raft_over_mqtt::testing::{DiskImage, TestCluster};
 use raft_over_mqtt::{Mqtt, NodeBuilder, RaftNode};
 
-use crate::history::Fact;
-use crate::plan::{Options, Plan, Target, Work};
+use crate::history::{Data, Fact};
+use crate::plan::{Counter, Options, Plan, Target, Work};
 use crate::program::{self, Surroundings};
 
 /// The wall clock of a `TestCluster` at the start of virtual time, in seconds since 1970.
 const WALL_START: u64 = 1_798_761_600;
 
+/// Ends the name of a machine whose node has the name and a copy of the directory of another.
+const COPY: &str = "-copy-";
+
 pub(crate) struct Site {
     pub(crate) cluster: TestCluster,
-    /// The machines of the plan, followed by those that a surging rollout has displaced.
+    /// The machines of the plan, followed by displaced ones, returned ones and copies.
     pub(crate) machines: Vec<Machine>,
+    /// The machines that were replaced, and have not returned.
+    replaced: Vec<Machine>,
+    /// The last backup of each machine's directory.
+    backups: BTreeMap<String, DiskImage>,
     work: Work,
+    counter: Option<Counter>,
     around: Surroundings,
     /// The rank and options of the node that is about to start.
     starting: Arc<Mutex<(usize, Options)>>,
@@ -37,6 +46,20 @@ pub(crate) struct Machine {
     round_trip: Duration,
     /// The number of the last log line that was recorded.
     logged: u64,
+    /// The last list of voters that was recorded.
+    voters: Vec<String>,
+}
+
+impl Machine {
+    /// Returns a machine like this one, which is off.
+    fn twin(&self, name: String) -> Machine {
+        Machine {
+            name,
+            node: None,
+            voters: Vec::new(),
+            ..*self
+        }
+    }
 }
 
 impl Site {
@@ -48,6 +71,7 @@ impl Site {
         let names = (1..=count).map(|number| format!("gw-{number}"));
         let mut cluster = TestCluster::new(names.clone(), move |url, name| {
             let (rank, options) = *next.lock().expect("no panic");
+            let name = name.split_once(COPY).map_or(name, |(original, _)| original);
             let mqtt = Mqtt::new(url)?;
             let mqtt = if is_311 {
                 mqtt.version(Version::V311)
@@ -70,6 +94,7 @@ impl Site {
             rank,
             round_trip: Duration::from_millis(*round_trip),
             logged: 0,
+            voters: Vec::new(),
         };
         Site {
             cluster,
@@ -78,7 +103,10 @@ impl Site {
                 .enumerate()
                 .map(machine)
                 .collect(),
+            replaced: Vec::new(),
+            backups: BTreeMap::new(),
             work: plan.work,
+            counter: plan.counter,
             around,
             starting,
             names: count,
@@ -103,9 +131,11 @@ impl Site {
             self.cluster.wipe_disk(&machine.name);
         }
         let node = self.cluster.restart(&machine.name).await;
-        let program = program::main(node.clone(), self.work, self.around.clone());
+        let (name, around) = (machine.name.clone(), self.around.clone());
+        let program = program::main(node.clone(), name, self.work, self.counter, around);
         self.cluster.spawn(&machine.name, program);
         (machine.node, machine.logged) = (Some(node), 0);
+        machine.voters.clear();
     }
 
     pub(crate) fn kill(&mut self, index: usize) {
@@ -122,6 +152,98 @@ impl Site {
         let machine = &mut self.machines[index];
         end(&mut self.cluster, &machine.name);
         machine.node = None;
+        let (recorder, node) = (&self.around.recorder, machine.name.clone());
+        recorder.record(Fact::Down(node.clone()));
+        if machine.options.ephemeral {
+            let data = Data::Empty;
+            recorder.record(Fact::Disk { node, data });
+        } else if machine.is_retired {
+            recorder.record(Fact::Removed(node));
+        }
+    }
+
+    /// Empties the disk of a machine that is off.
+    pub(crate) fn wipe(&mut self, index: usize) {
+        self.cluster.wipe_disk(&self.machines[index].name);
+        self.record_disk(index, Data::Empty);
+    }
+
+    /// Saves the directories of the running nodes.
+    pub(crate) fn back_up(&mut self) {
+        for Machine { name, .. } in self.machines.iter().filter(|it| it.node.is_some()) {
+            self.backups
+                .insert(name.clone(), self.cluster.save_disk(name));
+        }
+    }
+
+    /// Gives a machine that is off the directory of its last backup, if it has one.
+    pub(crate) fn restore(&mut self, index: usize) {
+        let name = &self.machines[index].name;
+        if let Some(image) = self.backups.get(name) {
+            self.cluster.restore_disk(name, image.clone());
+            self.record_disk(index, Data::Restored);
+        }
+    }
+
+    /// Adds a machine with a copy of a running node's directory, and returns its index.
+    pub(crate) fn copy(&mut self, index: usize) -> Option<usize> {
+        let (original, copy) = (&self.machines[index], self.machines.len());
+        original.node.as_ref()?;
+        let name = format!("{}{COPY}{copy}", original.name);
+        let image = self.cluster.save_disk(&original.name);
+        self.cluster.add_machine(&name);
+        self.cluster.restore_disk(&name, image);
+        self.machines.push(original.twin(name));
+        self.record_disk(copy, Data::Restored);
+        Some(copy)
+    }
+
+    /// Switches a copy off for good. The original then lacks whatever the copy has stored in its name.
+    pub(crate) fn remove_copy(&mut self, copy: usize, original: usize) {
+        self.machines[copy].is_retired = true;
+        self.kill(copy);
+        self.record_disk(original, Data::Restored);
+    }
+
+    fn record_disk(&self, index: usize, data: Data) {
+        let node = self.machines[index].name.clone();
+        self.around.recorder.record(Fact::Disk { node, data });
+    }
+
+    /// Keeps a machine that is about to be replaced, so that it can return.
+    pub(crate) fn put_aside(&mut self, index: usize) {
+        let machine = &self.machines[index];
+        self.around
+            .recorder
+            .record(Fact::Removed(machine.name.clone()));
+        self.replaced.push(machine.twin(machine.name.clone()));
+    }
+
+    /// Starts the machines that were replaced.
+    pub(crate) async fn bring_back(&mut self) {
+        for machine in std::mem::take(&mut self.replaced) {
+            if self.machines.iter().all(|it| it.name != machine.name) {
+                self.machines.push(machine);
+                self.start(self.machines.len() - 1).await;
+            }
+        }
+    }
+
+    /// Calls `take_over` on the running node with the newest data, as the manual advises.
+    pub(crate) fn take_over(&self) {
+        let running = self
+            .machines
+            .iter()
+            .filter_map(|it| Some((&it.name, it.node.clone()?)));
+        let newest = running.max_by_key(|(_, node)| node.status().last_index);
+        let (Some((name, node)), recorder) = (newest, self.around.recorder.clone()) else {
+            return;
+        };
+        recorder.record(Fact::TakeOver(name.clone()));
+        self.cluster.spawn(name, async move {
+            let error = node.take_over().await.err().map(|it| it.to_string());
+            recorder.record(Fact::TookOver { error });
+        });
     }
 
     /// Shuts a node down as on SIGTERM. Its process then exits.
@@ -129,10 +251,10 @@ impl Site {
         let Machine { name, node, .. } = &self.machines[index];
         if let Some(node) = node.clone() {
             self.note(index, "gets SIGTERM");
-            let exits = self.around.exits.clone();
+            let (exits, own_name) = (self.around.exits.clone(), name.clone());
             self.cluster.spawn(name, async move {
                 let _ = node.shutdown().await;
-                let _ = exits.send(node.name().to_owned());
+                let _ = exits.send(own_name);
             });
         }
     }
@@ -146,11 +268,7 @@ impl Site {
 
     /// Puts a new machine in the place of one that keeps running, and returns the new index of the old one.
     pub(crate) fn displace(&mut self, index: usize) -> usize {
-        let successor = Machine {
-            name: String::new(),
-            node: None,
-            ..self.machines[index]
-        };
+        let successor = self.machines[index].twin(String::new());
         let old = std::mem::replace(&mut self.machines[index], successor);
         self.machines.push(old);
         self.rename(index);
@@ -187,10 +305,11 @@ impl Site {
         let (Some(node), recorder) = (node.clone(), self.around.recorder.clone()) else {
             return;
         };
+        let own_name = name.clone();
         self.cluster.spawn(name, async move {
             if let Ok(health) = node.health().await {
                 recorder.record(Fact::Health {
-                    node: node.name().to_owned(),
+                    node: own_name,
                     is_ok: health.is_ok(),
                     is_node_ok: health.is_node_ok,
                     lost: health.consumers.iter().map(|it| it.lost).sum(),
@@ -201,7 +320,7 @@ impl Site {
         });
     }
 
-    /// Records the lines that the running nodes have logged since the last call.
+    /// Records the lines that the running nodes have logged since the last call, and changes of their voters.
     pub(crate) fn collect_logs(&mut self) {
         let start = SystemTime::UNIX_EPOCH + Duration::from_secs(WALL_START);
         for machine in &mut self.machines {
@@ -215,6 +334,12 @@ impl Site {
                     message: without_directory(&line.message),
                 };
                 self.around.recorder.record_at(at.as_millis() as u64, fact);
+            }
+            let voters = node.status().voters;
+            if voters != machine.voters {
+                machine.voters.clone_from(&voters);
+                let node = machine.name.clone();
+                self.around.recorder.record(Fact::Voters { node, voters });
             }
         }
     }

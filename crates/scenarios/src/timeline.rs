@@ -9,6 +9,9 @@ use crate::plan::Plan;
 /// A consumer has caught up if no message has waited for longer than this. All times are in milliseconds.
 const CAUGHT_UP: u64 = 5_000;
 
+/// The keys work if the counter was incremented within this time.
+const KEYS_WORK: u64 = 15_000;
+
 #[derive(Default)]
 pub(crate) struct Timeline {
     /// The times in which there was work to do and no node did it. For a consumer, there is work while a message waits.
@@ -21,6 +24,8 @@ pub(crate) struct Timeline {
     pub(crate) waits: Vec<Range<u64>>,
     /// The last time at which a message was done with for the first time.
     last_progress: u64,
+    /// When the counter was last incremented. `None` if the plan has no counter.
+    last_write: Option<u64>,
     /// Since when every verdict has been ok.
     ok_since: Option<u64>,
     pub(crate) end: u64,
@@ -29,7 +34,10 @@ pub(crate) struct Timeline {
 impl Timeline {
     /// Reads a history up to the orderly stop.
     pub(crate) fn of(plan: &Plan, history: &History) -> Timeline {
-        let mut timeline = Timeline::default();
+        let mut timeline = Timeline {
+            last_write: plan.counter.map(|_| 0),
+            ..Timeline::default()
+        };
         let (mut workers, mut done) = (0, 0);
         for (at, fact) in &history.0 {
             timeline.end = *at;
@@ -51,6 +59,7 @@ impl Timeline {
                         .waits
                         .extend(expired.map(|(_, published)| published..*at));
                 }
+                Fact::Wrote { .. } => timeline.last_write = plan.counter.map(|_| *at),
                 Fact::Health { is_ok: true, .. } => drop(timeline.ok_since.get_or_insert(*at)),
                 Fact::Health { is_ok: false, .. } => timeline.ok_since = None,
                 _ => {}
@@ -88,6 +97,11 @@ impl Timeline {
         }
     }
 
+    /// Returns when the counter was last incremented, if that is long before the end.
+    pub(crate) fn keys_failing_since(&self) -> Option<u64> {
+        self.last_write.filter(|it| it + KEYS_WORK < self.end)
+    }
+
     /// Returns whether work is running at the end, and has no backlog.
     pub(crate) fn is_working(&self) -> bool {
         let oldest = self.waiting.values().next().copied();
@@ -106,6 +120,7 @@ impl Timeline {
     /// Returns since when the work has run without a long gap, and every verdict has been ok.
     pub(crate) fn well_since(&self) -> Option<u64> {
         let resumed = self.resumed_before(u64::MAX, CAUGHT_UP / 2);
-        Some(self.ok_since.filter(|_| self.is_working())?.max(resumed))
+        let is_working = self.is_working() && self.keys_failing_since().is_none();
+        Some(self.ok_since.filter(|_| is_working)?.max(resumed))
     }
 }

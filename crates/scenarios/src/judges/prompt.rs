@@ -52,10 +52,15 @@ impl Court<'_> {
                 None
             }
             Phase::Event(_) if self.may_need_operator() => None,
-            _ if span.is_alone => self.delay_beyond_floor(gap, span),
+            _ if span.is_alone && self.has_floor(span) => self.delay_beyond_floor(gap, span),
             _ if self.has_failing_handler() => None,
             _ => self.delay_beyond_loose_bound(gap),
         }
+    }
+
+    fn has_floor(&self, span: &Span) -> bool {
+        let mut events = self.plan.events().take(span.step + 1);
+        span.phase == Phase::Start || !events.any(Event::is_storage_fault)
     }
 
     fn delay_beyond_floor(&self, gap: &Range<u64>, span: &Span) -> Option<Delay> {
@@ -87,10 +92,20 @@ impl Court<'_> {
 
     fn delay_beyond_loose_bound(&self, gap: &Range<u64>) -> Option<Delay> {
         let last = self.spans.iter().rfind(|it| it.start < gap.end)?;
-        let start = gap.start.max(last.faults_ended);
+        // One of two copies has to work while both run.
+        let is_copy = last.is_alone && matches!(last.phase, Phase::Event(Event::Copy { .. }));
+        let start = gap.start.max(if is_copy {
+            last.start
+        } else {
+            last.faults_ended
+        });
         let (time, bound) = (gap.end.saturating_sub(start), loose_bound(self.plan));
         (time > bound).then(|| Delay {
-            situation: "overlapping",
+            situation: match (is_copy, self.has_floor(last)) {
+                (true, _) => "copy",
+                (false, true) => "overlapping",
+                (false, false) => "storage",
+            },
             margin: time - bound,
             detail: format!(
                 "no work from {start} for {time} ms after the faults, where the bound is {bound}"

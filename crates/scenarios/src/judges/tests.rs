@@ -1,5 +1,7 @@
 //! Each judge accepts a sound history, and rejects it once one fact is changed.
 
+mod keys;
+
 use super::*;
 use crate::floor::floor;
 use crate::plan::{Consumer, Count, Options, Step, Target, Work};
@@ -16,11 +18,16 @@ fn plan(work: Work) -> Plan {
         round_trips: vec![80, 80],
         options: Options::default(),
         work,
+        counter: None,
         steps: vec![Step {
             event: POWER_CUT,
             after: None,
         }],
     }
+}
+
+fn judge(plan: &Plan, history: &History) -> Vec<Finding> {
+    super::judge(plan, history).findings
 }
 
 fn phase(phase: Phase) -> Fact {

@@ -1,0 +1,83 @@
+//! Finds the times in which so many disks were lost that the nodes cannot know whether they have every write.
+//!
+//! A shortfall begins when the disks of half the voters are gone, by the list of any one node. It ends when the keys
+//! work again, or when enough of those disks are back.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use super::Span;
+use crate::history::{Data, Fact, History};
+use crate::plan::Plan;
+
+#[derive(Default)]
+struct Disks<'a> {
+    /// The voters, as each node has last listed them.
+    views: BTreeMap<&'a str, &'a [String]>,
+    /// The machines whose disks were emptied or restored since the site was last well.
+    damaged: BTreeSet<&'a str>,
+    /// The machines that were taken away with their disks.
+    removed: BTreeSet<&'a str>,
+    down: BTreeSet<&'a str>,
+}
+
+/// A shortfall that never ends lasts until `u64::MAX`.
+pub(super) fn shortfalls(plan: &Plan, history: &History, spans: &[Span]) -> Vec<Range<u64>> {
+    let (mut disks, mut ended) = (Disks::default(), Vec::new());
+    // The start of the current shortfall, and the lists of voters that have lost their majority in it.
+    let (mut since, mut short) = (None, Vec::new());
+    let mut last_loss = 0;
+    for &(at, ref fact) in history.0.iter().filter(|_| plan.has_keys()) {
+        disks.apply(fact);
+        if let Fact::Down(_) | Fact::Disk { .. } | Fact::Removed(_) | Fact::Voters { .. } = fact {
+            let span = spans.iter().rfind(|it| it.start <= at);
+            let is_alone = span.is_some_and(|it| it.is_alone);
+            let views = disks.views.values().copied();
+            for voters in views.filter(|it| disks.lacks_majority(it, is_alone)) {
+                short.push(voters);
+                last_loss = at;
+                since.get_or_insert(at);
+            }
+        }
+        let is_over = match fact {
+            Fact::Disk { node, .. } | Fact::Removed(node) => {
+                disks.views.remove(node.as_str());
+                false
+            }
+            Fact::Started { .. } => !short.iter().any(|it| disks.lacks_majority(it, false)),
+            Fact::Wrote { began, .. } => last_loss < *began,
+            fact => fact.proves_keys(plan) && last_loss < at,
+        };
+        if is_over && let Some(start) = since.take() {
+            ended.push(start..at);
+            short.clear();
+        }
+    }
+    ended.extend(since.map(|start| start..u64::MAX));
+    ended
+}
+
+impl<'a> Disks<'a> {
+    fn apply(&mut self, fact: &'a Fact) {
+        match fact {
+            Fact::Phase { is_well: true, .. } => self.damaged.clear(),
+            Fact::Voters { node, voters } => drop(self.views.insert(node, voters)),
+            Fact::Disk { node, data } if *data != Data::Kept => drop(self.damaged.insert(node)),
+            Fact::Removed(node) => drop(self.removed.insert(node)),
+            Fact::Down(node) => drop(self.down.insert(node)),
+            Fact::Started { node, .. } => {
+                self.down.remove(node.as_str());
+                self.removed.remove(node.as_str());
+            }
+            _ => {}
+        }
+    }
+
+    /// `is_alone` says whether a single event has hit a healthy site. One of two nodes must then go on if it runs.
+    fn lacks_majority(&self, voters: &[String], is_alone: bool) -> bool {
+        let is_lost = |it: &&str| self.damaged.contains(it) || self.removed.contains(it);
+        let (lost, left): (Vec<_>, Vec<_>) = voters.iter().map(String::as_str).partition(is_lost);
+        let is_undisturbed = is_alone && !left.iter().any(|it| self.down.contains(it));
+        !lost.is_empty() && lost.len() >= left.len() + usize::from(is_undisturbed)
+    }
+}

@@ -1,0 +1,162 @@
+//! The judges of keys and tokens, and the waits that lost disks excuse.
+
+use super::*;
+use crate::history::TokenKind;
+use crate::plan::Counter;
+
+type Facts = Vec<(u64, Fact)>;
+
+fn started(node: &str) -> Fact {
+    let (node, failover) = (node.into(), None);
+    Fact::Started { node, failover }
+}
+
+fn wrote(at: u64, value: i64) -> (u64, Fact) {
+    let (node, began) = ("a".into(), at - 100);
+    (at, Fact::Wrote { node, began, value })
+}
+
+fn read(at: u64, value: i64) -> (u64, Fact) {
+    let (node, began) = ("a".into(), at - 100);
+    (at, Fact::Read { node, began, value })
+}
+
+/// A node ends at 20 s, and is back a second later with this on its disk.
+fn restart(node: &str, data: Data) -> Facts {
+    let disk = Fact::Disk {
+        node: node.into(),
+        data,
+    };
+    vec![
+        (20_000, Fact::Down(node.into())),
+        (20_000, disk),
+        (21_000, started(node)),
+    ]
+}
+
+/// Judges three voters whose counter is 1 at 10 s and 2 at 15 s. `a` works from 5 s on.
+fn judge_site(is_ephemeral: bool, facts: &[Facts]) -> Judgement {
+    let mut plan = plan(Work::Lead { stores_key: false });
+    (plan.counter, plan.options.ephemeral) = (Some(Counter::default()), is_ephemeral);
+    let mut history = vec![(0, phase(Phase::Start)), (5_000, Fact::Begun("a".into()))];
+    let voters = Vec::from(["a", "b", "c"].map(String::from));
+    for node in voters.clone() {
+        history.push((0, started(&node)));
+        let voters = voters.clone();
+        history.push((5_000, Fact::Voters { node, voters }));
+    }
+    history.extend([wrote(10_000, 1), wrote(15_000, 2)]);
+    history.push((19_000, phase(Phase::Event(POWER_CUT))));
+    history.push((100_000, phase(Phase::Stop)));
+    history.extend(facts.concat());
+    history.sort_by_key(|(at, _)| *at);
+    crate::judges::judge(&plan, &History(history))
+}
+
+fn found(judge: &str, judgement: &Judgement) -> Vec<String> {
+    let signatures = judgement.findings.iter().map(|it| it.signature.clone());
+    signatures.filter(|it| it.starts_with(judge)).collect()
+}
+
+fn durable(facts: &[Facts]) -> Vec<String> {
+    found("durable", &judge_site(false, facts))
+}
+
+#[test]
+fn a_request_reflects_the_writes_that_were_acknowledged_before_it_began() {
+    assert!(durable(&[vec![read(15_050, 1), read(16_000, 2), wrote(17_000, 3)]]).is_empty());
+    assert_eq!(durable(&[vec![read(15_101, 1)]]), ["durable.intact-disks"]);
+    assert_eq!(durable(&[vec![wrote(16_000, 2)]]), ["durable.intact-disks"]);
+}
+
+#[test]
+fn a_take_over_excuses_only_the_writes_before_it() {
+    let call = vec![
+        (30_000, Fact::TakeOver("a".into())),
+        (31_000, Fact::TookOver { error: None }),
+        wrote(32_000, 1),
+    ];
+    let judgement = judge_site(false, std::slice::from_ref(&call));
+    assert!(found("durable", &judgement).is_empty());
+    assert!(judgement.exemptions.contains(&Exemption::TakeOver));
+    assert_eq!(durable(&[call.clone(), vec![read(29_000, 1)]]).len(), 1);
+    assert_eq!(durable(&[call, vec![read(33_000, 0)]]).len(), 1);
+}
+
+#[test]
+fn empty_disks_excuse_a_loss_only_if_no_sign_of_the_keys_is_within_reach() {
+    let after = |last_disk, broker| {
+        durable(&[
+            restart("a", Data::Empty),
+            restart("b", Data::Empty),
+            restart("c", last_disk),
+            vec![(20_000, Fact::BrokerDown(broker)), (20_500, Fact::BrokerUp)],
+            vec![read(30_000, 0)],
+        ])
+    };
+    assert!(after(Data::Empty, Data::Empty).is_empty());
+    assert_eq!(after(Data::Empty, Data::Kept), ["durable.lost-disk"]);
+    assert_eq!(after(Data::Kept, Data::Empty), ["durable.lost-disk"]);
+}
+
+#[test]
+fn restored_disks_excuse_a_loss_only_if_no_running_node_has_the_writes() {
+    let after = |last_disk| {
+        durable(&[
+            restart("a", Data::Restored),
+            restart("b", Data::Restored),
+            restart("c", last_disk),
+            vec![read(30_000, 1)],
+        ])
+    };
+    assert!(after(Data::Restored).is_empty());
+    assert_eq!(after(Data::Kept), ["durable.old-disk"]);
+}
+
+#[test]
+fn ephemeral_nodes_may_lose_writes_only_with_half_of_their_voters() {
+    let after = |nodes: &[&str]| {
+        let mut facts = Vec::from_iter(nodes.iter().map(|it| restart(it, Data::Empty)));
+        facts.push(vec![read(30_000, 0)]);
+        found("durable", &judge_site(true, &facts))
+    };
+    assert!(after(&["b", "c"]).is_empty());
+    assert_eq!(after(&["b"]), ["durable.lost-disk"]);
+}
+
+#[test]
+fn only_a_leader_that_resumes_its_work_may_have_the_same_token() {
+    let second = |kind, node: &str, token, more: Facts| {
+        let grant = |began, node: &str, token| {
+            let node = node.into();
+            (
+                began,
+                Fact::Token {
+                    kind,
+                    node,
+                    began,
+                    token,
+                },
+            )
+        };
+        let grants = vec![grant(6_000, "a", 7), grant(30_000, node, token)];
+        found("growing-tokens", &judge_site(false, &[grants, more]))
+    };
+    let (leader, claim) = (TokenKind::Leader, TokenKind::Claim);
+    assert!(second(leader, "b", 8, vec![]).is_empty());
+    assert!(second(leader, "a", 7, vec![]).is_empty());
+    assert_eq!(
+        second(leader, "b", 7, vec![]),
+        ["growing-tokens.leader.intact-disks"]
+    );
+    assert_eq!(
+        second(leader, "a", 7, restart("a", Data::Restored)),
+        ["growing-tokens.leader.old-disk"]
+    );
+    assert_eq!(
+        second(claim, "a", 7, vec![]),
+        ["growing-tokens.claim.intact-disks"]
+    );
+    let take_over = vec![(25_000, Fact::TakeOver("b".into()))];
+    assert_eq!(second(claim, "b", 6, take_over).len(), 1);
+}
