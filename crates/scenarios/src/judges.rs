@@ -149,26 +149,19 @@ impl Court<'_> {
         self.spans.iter().rfind(|it| it.start <= at)
     }
 
-    /// The manual says that nodes with keys wait for an operator if a majority of their disks is gone.
-    fn may_need_operator(&self) -> bool {
-        self.plan.has_keys() && !self.plan.options.ephemeral && self.loses_disks()
+    /// Whether lost disks were a reason to wait for an operator at some moment of this time.
+    fn needs_operator(&self, time: Range<u64>) -> bool {
+        let overlaps = |it: &Range<u64>| it.start <= time.end && time.start <= it.end;
+        !self.plan.options.ephemeral && self.shortfalls.iter().any(overlaps)
     }
 
-    /// Whether the plan can take away a majority of the disks at once.
-    fn loses_disks(&self) -> bool {
-        let (nodes, overlaps) = (self.plan.round_trips.len(), self.plan.has_overlap());
-        let is_ephemeral = self.plan.options.ephemeral;
-        self.plan.events().any(|event| match event {
-            Event::Replace { target, .. } => overlaps || 2 * target.count(nodes) >= nodes,
-            Event::Rollout {
-                new_names, surges, ..
-            } => (new_names || is_ephemeral) && (overlaps || nodes == 1 && !surges),
-            Event::Crash { .. }
-            | Event::PowerCut { .. }
-            | Event::Poison { .. }
-            | Event::Outage { .. } => is_ephemeral,
-            _ => false,
-        })
+    fn needs_operator_in_the_end(&self) -> bool {
+        self.needs_operator(self.timeline.end..self.timeline.end)
+    }
+
+    /// Whether a new cluster has met the old one, of which it could not know. An operator then has to choose.
+    fn has_met_old_cluster(&self) -> bool {
+        !self.plan.options.ephemeral && self.losses.iter().any(|it| it.has_two_clusters)
     }
 
     fn has_unequal_options(&self) -> bool {

@@ -165,7 +165,7 @@ impl Court<'_> {
             .iter()
             .filter(|it| !dead.contains(it) && !expired.contains(it));
         let range = certain.count() as u64..=handled.len() as u64 + self.reported_repeats(consumer);
-        if let Some(sum) = counted.filter(|sum| !range.contains(sum) && !self.loses_disks()) {
+        if let Some(sum) = counted.filter(|sum| !range.contains(sum) && self.losses.is_empty()) {
             self.find(
                 &["exact", "count"],
                 format!("counted {sum} of {range:?} messages"),

@@ -1,4 +1,4 @@
-//! Once the faults have ended, some node works and every backlog drains.
+//! Once the faults have ended, some node works, every backlog drains, and the keys can be written.
 
 use super::{Court, LONG, gist};
 use crate::history::Fact;
@@ -6,9 +6,18 @@ use crate::plan::Event;
 
 impl Court<'_> {
     pub(super) fn progress(&mut self) {
-        if self.timeline.is_working() || self.may_need_operator() || self.cannot_count_attempts() {
+        if self.needs_operator_in_the_end() || self.cannot_count_attempts() {
             return;
         }
+        if !self.timeline.is_working() {
+            self.report_stopped_work();
+        } else if let Some(since) = self.timeline.keys_failing_since() {
+            let detail = format!("the work runs, but no write has succeeded since {since}");
+            self.find(&["progress", "keys", self.damage(0..u64::MAX)], detail);
+        }
+    }
+
+    fn report_stopped_work(&mut self) {
         let since = self.timeline.stopped_since().unwrap_or_default();
         let facts = self.history.0.iter().rev();
         let error = facts

@@ -45,13 +45,8 @@ impl Court<'_> {
         match span.phase {
             Phase::Stop => None,
             // Work that never resumes is a matter for the judge of progress.
-            _ if gap.end == self.timeline.end
-                && !self.timeline.is_working()
-                && !self.may_need_operator() =>
-            {
-                None
-            }
-            Phase::Event(_) if self.may_need_operator() => None,
+            _ if gap.end == self.timeline.end && !self.timeline.is_working() => None,
+            Phase::Event(_) if self.needs_operator(gap.clone()) => None,
             _ if span.is_alone && self.has_floor(span) => self.delay_beyond_floor(gap, span),
             _ if self.has_failing_handler() => None,
             _ => self.delay_beyond_loose_bound(gap),

@@ -30,7 +30,7 @@ impl Court<'_> {
                 // A warning is due if the rollout changes the options, or loses stored keys.
                 Some(Phase::Event(Event::Rollout { surges, .. }))
                     if !self.has_unequal_options()
-                        && !self.may_need_operator()
+                        && !self.needs_operator(*at..*at)
                         && (surges || !has_only_copy) =>
                 {
                     "rollout"

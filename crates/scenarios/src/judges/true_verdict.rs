@@ -58,7 +58,8 @@ impl Court<'_> {
         }
         if let Some((false, verdict)) = last
             && self.timeline.is_working()
-            && !self.may_need_operator()
+            && !self.needs_operator_in_the_end()
+            && !self.has_met_old_cluster()
             && !self.may_lose_partner()
             && !self.has_two_clusters_with_keys()
         {

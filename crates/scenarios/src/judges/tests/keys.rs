@@ -160,3 +160,42 @@ fn only_a_leader_that_resumes_its_work_may_have_the_same_token() {
     let take_over = vec![(25_000, Fact::TakeOver("b".into()))];
     assert_eq!(second(claim, "b", 6, take_over).len(), 1);
 }
+
+#[test]
+fn keys_may_fail_only_while_half_of_the_voters_disks_are_gone() {
+    let progress = |facts: &[Facts]| found("progress", &judge_site(false, facts));
+    let (b, c) = (restart("b", Data::Empty), restart("c", Data::Empty));
+    assert!(progress(&[b.clone(), c.clone()]).is_empty());
+    assert_eq!(
+        progress(std::slice::from_ref(&b)),
+        ["progress.keys.lost-disk"]
+    );
+    // The keys have worked since.
+    assert_eq!(progress(&[b.clone(), c, vec![wrote(40_000, 3)]]).len(), 1);
+
+    let removed = vec![(20_000, Fact::Removed("c".into()))];
+    assert!(progress(&[b.clone(), removed.clone()]).is_empty());
+    assert_eq!(
+        progress(&[b, removed, vec![(40_000, started("c"))]]).len(),
+        1
+    );
+}
+
+#[test]
+fn only_a_meeting_of_two_clusters_excuses_the_verdict_after_a_take_over() {
+    let verdict = |returns: bool| {
+        let facts = [
+            restart("a", Data::Empty),
+            vec![
+                (20_000, Fact::Down("b".into())),
+                (20_000, Fact::Down("c".into())),
+            ],
+            vec![(60_000, Fact::TakeOver("a".into()))],
+            Vec::from_iter(returns.then(|| (70_000, started("b")))),
+            vec![wrote(98_000, 1), (99_000, health(false, 0))],
+        ];
+        found("true-verdict", &judge_site(false, &facts))
+    };
+    assert!(verdict(true).is_empty());
+    assert_eq!(verdict(false).len(), 1);
+}
