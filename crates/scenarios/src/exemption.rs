@@ -1,4 +1,4 @@
-//! The reasons for which a judge accepts what it would otherwise report.
+//! The reasons for which a judge accepts what it would otherwise report, and how often each may apply.
 
 use serde::{Deserialize, Serialize};
 
@@ -11,4 +11,56 @@ pub(crate) enum Exemption {
     Ephemeral,
     /// A node has started on an empty or restored disk, with no copy or sign of the lost writes within reach.
     NoCopyOrSign,
+    /// The broker has returned empty or with an old file, so the messages that it held are lost or repeated.
+    BrokerLostData,
+    /// The consumer has warned that the broker does not mark its repeats.
+    UnmarkedRepeats,
+    /// A fault may have held an expired message up on its way, which the consumer cannot know.
+    ExpiredInTransit,
+    /// Crashes and broken links can use up the attempts of a handler that says "not now".
+    AttemptsUsedByFaults,
+    /// Another fault may have ended the cluster before a probe saw its count of dead letters.
+    LetterOnlyInLog,
+    /// The nodes wait for an operator, because the disks of half the voters are gone.
+    WaitsForKeys,
+    /// The pauses after a failure of the handler are not timed.
+    FailingHandler,
+    /// Without disks and retained messages, no count of attempts outlasts a crash of all nodes.
+    AttemptsForgotten,
+    /// A fault may have kept the old one of two nodes from saying farewell.
+    LostFarewell,
+    /// A new cluster has met an old one of which it could not know, and an operator has to choose.
+    TwoClusters,
+    /// Nodes rightly warn of a broker that retains no messages.
+    NothingRetained,
+    /// Nodes rightly warn while a rollout gives them different options.
+    UnequalOptions,
+    /// An `ephemeral` node rightly warns when it stops with the only copy of the keys.
+    OnlyCopyEnds,
+}
+
+impl Exemption {
+    /// Returns the highest share of all seeds that may need this exemption, in percent.
+    ///
+    /// Raise a limit only together with a change of the draws or of the product's promises.
+    pub(crate) fn limit(self) -> f64 {
+        match self {
+            Exemption::TakeOver => 4.0,
+            Exemption::Ephemeral => 5.0,
+            Exemption::NoCopyOrSign => 4.0,
+            Exemption::BrokerLostData => 10.0,
+            Exemption::UnmarkedRepeats => 1.0,
+            Exemption::ExpiredInTransit => 1.0,
+            Exemption::AttemptsUsedByFaults => 2.0,
+            Exemption::LetterOnlyInLog => 1.0,
+            Exemption::WaitsForKeys => 15.0,
+            Exemption::FailingHandler => 8.0,
+            Exemption::AttemptsForgotten => 1.0,
+            Exemption::LostFarewell => 1.0,
+            Exemption::TwoClusters => 2.0,
+            Exemption::NothingRetained => 8.0,
+            Exemption::UnequalOptions => 8.0,
+            Exemption::OnlyCopyEnds => 1.0,
+        }
+    }
 }

@@ -164,15 +164,25 @@ impl Court<'_> {
         !self.plan.options.ephemeral && self.losses.iter().any(|it| it.has_two_clusters)
     }
 
-    fn has_unequal_options(&self) -> bool {
-        let changes = |event| matches!(event, Event::Rollout { failover, .. } if failover != self.plan.options.failover);
-        self.plan.events().any(changes)
+    /// Returns the events that have begun by this time.
+    fn events_until(&self, at: u64) -> impl Iterator<Item = Event> {
+        let spans = self.spans.iter().take_while(move |it| it.start <= at);
+        spans.filter_map(|span| match span.phase {
+            Phase::Event(event) => Some(event),
+            Phase::Start | Phase::Stop => None,
+        })
     }
 
-    fn has_failing_handler(&self) -> bool {
-        self.plan
-            .events()
+    /// Whether an event has made the handler fail by this time.
+    fn has_failing_handler(&self, at: u64) -> bool {
+        self.events_until(at)
             .any(|it| matches!(it, Event::Poison { .. } | Event::Outage { .. }))
+    }
+
+    /// Returns how many warnings contain this text.
+    fn warnings_of(&self, text: &str) -> usize {
+        let matches = |(_, fact): &&(u64, Fact)| matches!(fact, Fact::Log { is_warning: true, message, .. } if message.contains(text));
+        self.history.0.iter().filter(matches).count()
     }
 
     fn work(&self) -> &'static str {

@@ -16,6 +16,7 @@ mod program;
 mod run;
 mod search;
 mod sensor;
+mod shares;
 mod shrink;
 mod site;
 mod timeline;
@@ -32,7 +33,8 @@ use crate::known::{Known, List};
 use crate::plan::Plan;
 use crate::search::Search;
 
-/// Runs whole programs on virtual time, and judges them from outside. Exits with 1 after a finding that is not known.
+/// Runs whole programs on virtual time, and judges them from outside. Exits with 1 after a finding that is not known,
+/// or if an exemption is needed too often.
 #[derive(Parser)]
 #[command(group = clap::ArgGroup::new("mode").required(true))]
 struct Arguments {

@@ -9,6 +9,7 @@ use std::time::Instant;
 use crate::isolation::attempt;
 use crate::known::{self, List};
 use crate::plan::Plan;
+use crate::shares::Shares;
 use crate::shrink::shrink;
 
 #[derive(clap::Args)]
@@ -43,7 +44,7 @@ struct Tally {
 }
 
 impl Search {
-    /// Returns whether all findings are known.
+    /// Returns whether all findings are known, and no exemption is needed too often.
     pub(crate) fn run(&self, seeds: Range<u64>, known: &List) -> io::Result<bool> {
         let started = Instant::now();
         let has_time = |_: &u64| {
@@ -51,6 +52,7 @@ impl Search {
                 .is_none_or(|it| started.elapsed().as_secs_f64() < 60.0 * it)
         };
         let (mut runs, mut clean, mut tallies) = (0, 0, BTreeMap::<String, Tally>::new());
+        let mut shares = Shares::default();
         for seed in seeds.take_while(has_time) {
             let plan = Plan::draw(seed);
             let json = serde_json::to_string(&plan)?;
@@ -63,6 +65,7 @@ impl Search {
             }
             let outcome = attempt(&plan)?;
             runs += 1;
+            shares.add(&outcome.judgement.exemptions);
             clean += usize::from(outcome.judgement.findings.is_empty());
             if self.fingerprints {
                 let signatures: Vec<_> = outcome
@@ -96,6 +99,16 @@ impl Search {
             };
             println!("{count:6}  {state:5}  {signature}, as in seed {seed}");
         }
+        print!("{shares}");
+        // The limits are shares of all seeds.
+        let grown = if self.only.is_empty() {
+            shares.grown()
+        } else {
+            Vec::new()
+        };
+        for exemption in &grown {
+            println!("the share of {exemption:?} has grown beyond its limit");
+        }
         let time = started.elapsed();
         println!("{runs} seeds in {time:.1?}, {clean} of them without a finding");
 
@@ -105,7 +118,7 @@ impl Search {
                 write_shrunk(folder, signature, tally)?;
             }
         }
-        Ok(tallies.is_empty())
+        Ok(tallies.is_empty() && grown.is_empty())
     }
 }
 

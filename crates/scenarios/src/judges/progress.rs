@@ -1,19 +1,25 @@
 //! Once the faults have ended, some node works, every backlog drains, and the keys can be written.
 
 use super::{Court, LONG, gist};
+use crate::exemption::Exemption;
 use crate::history::Fact;
 use crate::plan::Event;
 
 impl Court<'_> {
     pub(super) fn progress(&mut self) {
-        if self.needs_operator_in_the_end() || self.cannot_count_attempts() {
+        let keys_failing = self.timeline.keys_failing_since();
+        if self.timeline.is_working() && keys_failing.is_none() {
             return;
         }
-        if !self.timeline.is_working() {
-            self.report_stopped_work();
-        } else if let Some(since) = self.timeline.keys_failing_since() {
+        if self.needs_operator_in_the_end() {
+            self.exempt(Exemption::WaitsForKeys);
+        } else if self.cannot_count_attempts() {
+            self.exempt(Exemption::AttemptsForgotten);
+        } else if let Some(since) = keys_failing.filter(|_| self.timeline.is_working()) {
             let detail = format!("the work runs, but no write has succeeded since {since}");
             self.find(&["progress", "keys", self.damage(0..u64::MAX)], detail);
+        } else {
+            self.report_stopped_work();
         }
     }
 
@@ -45,13 +51,12 @@ impl Court<'_> {
 
     /// Without disks and retained messages, no count outlasts a crash of all nodes. The consumer has to warn of that.
     fn cannot_count_attempts(&self) -> bool {
-        let is_warning = |fact: &Fact| matches!(fact, Fact::Log { is_warning: true, message, .. } if message.contains("attempts count anew"));
         self.plan.options.ephemeral
             && self.plan.broker.retains_nothing
             && self
                 .plan
                 .events()
                 .any(|it| it == Event::Poison { crashes: true })
-            && self.history.0.iter().any(|(_, fact)| is_warning(fact))
+            && self.warnings_of("attempts count anew") > 0
     }
 }

@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use super::{Court, Span};
+use crate::exemption::Exemption;
 use crate::floor::{allowance, floor, longest_lease, loose_bound, session_time};
 use crate::history::{Fact, Phase};
 use crate::plan::{Event, Target};
@@ -42,15 +43,24 @@ impl Court<'_> {
         let batch_wait = self.plan.consumer().map_or(0, |it| it.batch_wait);
         let begun = gap.end.min(gap.start + IN_TRANSIT + batch_wait);
         let span = self.spans.iter().rfind(|it| it.start < begun)?;
-        match span.phase {
-            Phase::Stop => None,
-            // Work that never resumes is a matter for the judge of progress.
-            _ if gap.end == self.timeline.end && !self.timeline.is_working() => None,
-            Phase::Event(_) if self.needs_operator(gap.clone()) => None,
-            _ if span.is_alone && self.has_floor(span) => self.delay_beyond_floor(gap, span),
-            _ if self.has_failing_handler() => None,
-            _ => self.delay_beyond_loose_bound(gap),
+        // Work that never resumes is a matter for the judge of progress.
+        let never_resumes = gap.end == self.timeline.end && !self.timeline.is_working();
+        if span.phase == Phase::Stop || never_resumes {
+            return None;
         }
+        let has_floor = span.is_alone && self.has_floor(span);
+        let delay = match has_floor {
+            true => self.delay_beyond_floor(gap, span),
+            false => self.delay_beyond_loose_bound(gap),
+        }?;
+        if self.needs_operator(gap.clone()) {
+            self.exempt(Exemption::WaitsForKeys);
+        } else if !has_floor && self.has_failing_handler(gap.end) {
+            self.exempt(Exemption::FailingHandler);
+        } else {
+            return Some(delay);
+        }
+        None
     }
 
     fn has_floor(&self, span: &Span) -> bool {
@@ -71,10 +81,15 @@ impl Court<'_> {
             Phase::Event(event) if is_after_return && event.target().is_some() => {
                 ("return", session_time(self.plan))
             }
-            Phase::Event(event) => (
-                situation(event, self.plan.round_trips.len()),
-                floor(&self.plan.at_step(span.step), event, span.lease)?,
-            ),
+            Phase::Event(event) => {
+                let Some(floor) = floor(&self.plan.at_step(span.step), event, span.lease) else {
+                    if gap.end - gap.start > allowance(self.plan) {
+                        self.exempt(Exemption::FailingHandler);
+                    }
+                    return None;
+                };
+                (situation(event, self.plan.round_trips.len()), floor)
+            }
             _ => ("start", longest_lease(self.plan)),
         };
         let (start, time, bound) = (gap.start, gap.end - gap.start, floor + allowance(self.plan));

@@ -140,6 +140,36 @@ fn messages_may_repeat_but_not_vanish_or_change_places() {
 }
 
 #[test]
+fn a_reported_loss_must_match_the_missing_messages() {
+    let report = |lost| (11_000, health(true, lost));
+    assert!(consumer(&[3], &[report(2)]).is_empty());
+    assert_eq!(consumer(&[3], &[report(1)]), ["exact.lost"]);
+    assert_eq!(consumer(&[1, 2, 3], &[report(1)]), ["exact.false-loss"]);
+    let count = (90_000, Fact::Counted(1));
+    assert_eq!(consumer(&[1, 3], &[report(1), count]), ["exact.count"]);
+}
+
+#[test]
+fn a_broker_that_loses_its_data_excuses_only_the_messages_that_it_held() {
+    let after_wipe = |handled: &[u64], sum| {
+        let mut facts = vec![
+            (20_000, Fact::BrokerDown(Data::Empty)),
+            (90_000, Fact::Counted(sum)),
+        ];
+        facts.extend((4..=7).map(|number| (30_000, Fact::Published(number))));
+        facts.push((30_100, Fact::Received(handled.to_vec())));
+        facts.push((30_100, Fact::Handled(handled.to_vec())));
+        consumer(&[1, 2, 3], &facts)
+    };
+    assert!(after_wipe(&[5, 6, 7], 6).is_empty());
+    assert_eq!(after_wipe(&[5, 7], 5), ["exact.lost"]);
+    // The last call before the outage may not have been committed.
+    assert!(after_wipe(&[5, 6, 7], 5).is_empty());
+    assert_eq!(after_wipe(&[5, 6, 7], 4), ["exact.count"]);
+    assert_eq!(after_wipe(&[5, 6, 7], 7), ["exact.count"]);
+}
+
+#[test]
 fn a_dead_letter_keeps_the_properties() {
     let options = Consumer {
         properties: true,
@@ -157,6 +187,7 @@ fn an_outage_costs_no_dead_letter_after_not_now_and_no_uncounted_one_otherwise()
         plan.steps[0].event = Event::Outage { time: 1_000 };
         let history = [
             phase(Phase::Start),
+            phase(Phase::Event(plan.steps[0].event)),
             Fact::Published(2),
             Fact::Received(vec![2]),
             Fact::Handled(vec![3]),
@@ -683,6 +714,7 @@ fn a_warning_reports_a_dead_letter_only_if_another_fault_may_hide_its_count() {
     };
     let is_lost = |plan: &Plan, report: Option<Fact>| {
         let facts = [
+            phase(Phase::Event(Event::Poison { crashes: false })),
             Fact::Published(2),
             Fact::Received(vec![2]),
             Fact::Handled(vec![3]),

@@ -1,6 +1,7 @@
 //! The verdict is not ok while work has long been stopped or far behind, and becomes ok once all is well.
 
 use super::{Court, LONG, Span, gist};
+use crate::exemption::Exemption;
 use crate::history::Fact;
 use crate::plan::Event;
 
@@ -58,11 +59,11 @@ impl Court<'_> {
         }
         if let Some((false, verdict)) = last
             && self.timeline.is_working()
-            && !self.needs_operator_in_the_end()
-            && !self.has_met_old_cluster()
-            && !self.may_lose_partner()
-            && !self.has_two_clusters_with_keys()
+            && self.timeline.keys_failing_since().is_none()
         {
+            if let Some(exemption) = self.reason_not_to_be_ok() {
+                return self.exempt(exemption);
+            }
             // The verdict has many ways to say that it misses a machine.
             let symptom = match self.plan.events().any(Event::changes_names) {
                 true => "after-new-names".to_owned(),
@@ -72,6 +73,16 @@ impl Court<'_> {
                 &["true-verdict", "never-ok", &symptom],
                 format!("all is well, but the verdict is: {verdict}"),
             );
+        }
+    }
+
+    fn reason_not_to_be_ok(&self) -> Option<Exemption> {
+        if self.needs_operator_in_the_end() {
+            Some(Exemption::WaitsForKeys)
+        } else if self.has_met_old_cluster() || self.has_two_clusters_with_keys() {
+            Some(Exemption::TwoClusters)
+        } else {
+            self.may_lose_partner().then_some(Exemption::LostFarewell)
         }
     }
 
@@ -96,11 +107,10 @@ impl Court<'_> {
     /// Without retained messages, a node that starts while the others are cut off cannot know of their keys. It stores
     /// its own, and an operator must then choose between the two clusters. The nodes have to warn of that.
     fn has_two_clusters_with_keys(&self) -> bool {
-        let is_warning = |fact: &Fact| matches!(fact, Fact::Log { is_warning: true, message, .. } if message.contains("Two clusters of one name"));
         self.plan.has_keys()
             && self.plan.broker.retains_nothing
             && self.plan.has_overlap()
-            && self.history.0.iter().any(|(_, fact)| is_warning(fact))
+            && self.warnings_of("Two clusters of one name") > 0
     }
 
     /// Returns by how much the oldest waiting message is overdue at this time, if it is.
@@ -108,8 +118,7 @@ impl Court<'_> {
     /// From when the faults have ended and the work has resumed, it may wait for `LONG`. Each full batch up to it adds
     /// the handler's time and ten round trips.
     fn overdue(&self, at: u64) -> Option<u64> {
-        // The pauses between the attempts at one message are not timed.
-        let consumer = self.plan.consumer().filter(|_| !self.plan.has_poison())?;
+        let consumer = self.plan.consumer()?;
         let waits = &self.timeline.waits;
         let oldest = waits.iter().position(|it| it.contains(&at))?;
         let resumed = self.timeline.resumed_before(at, LONG / 3);
@@ -120,6 +129,14 @@ impl Court<'_> {
         let messages = waits[..=oldest].iter().filter(|it| since < it.end).count();
         let calls = messages.div_ceil(consumer.batch.unwrap_or(1)) as u64;
         let needed = calls * (consumer.call + 10 * self.plan.longest_round_trip());
-        at.checked_sub(since)?.checked_sub(LONG + needed)
+        let margin = at.checked_sub(since)?.checked_sub(LONG + needed)?;
+        if self
+            .events_until(at)
+            .any(|it| matches!(it, Event::Poison { .. }))
+        {
+            self.exempt(Exemption::FailingHandler);
+            return None;
+        }
+        Some(margin)
     }
 }
