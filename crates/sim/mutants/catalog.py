@@ -30,6 +30,7 @@ class Mutant:
     file: str
     killer: str
     edits: tuple[Edit, ...]
+    judge: str = ""  # The judge of the scenarios that has to find it.
 
     @property
     def killing_test(self) -> str:
@@ -65,7 +66,8 @@ def read_row(name: str, file: str, row: object) -> Mutant:
     for key in ("bug", "invariant"):
         take(row, key)
     killer = take(row, "killer") if "killer" in row else ""
-    return Mutant(name, file, killer, tuple(read_edit(table) for table in [row, *further]))
+    judge = take(row, "judge") if "judge" in row else ""
+    return Mutant(name, file, killer, tuple(read_edit(table) for table in [row, *further]), judge)
 
 
 def read_edit(table: dict[str, object]) -> Edit:

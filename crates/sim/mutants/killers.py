@@ -16,6 +16,7 @@ PANIC = re.compile(r"panicked at (\S+?):\d+:\d+:\n(.*)")
 
 RAFT, REPLICA, STORE, MQTT, NODE = (Path("crates", name) for name in ("raft", "replica", "store", "mqtt", "node"))
 PROTOCOL, SERVICE, INTEGRATIONS = (Path("crates", name) for name in ("protocol", "service", "integrations"))
+SCENARIOS = Path("crates", "scenarios")
 
 
 @dataclass
@@ -151,6 +152,24 @@ def simulate(scratch: Scratch, mutant: Mutant, kind: str, words: list[str], seed
     return Verdict()
 
 
+def scenarios(scratch: Scratch, mutant: Mutant, options: Namespace) -> Verdict:
+    """Runs the mutant's stored plan. Only a finding of its own judge counts."""
+    if not mutant.judge:
+        return Verdict()
+    program = scratch.cargo(mutant, "build", "-p", "scenarios")["scenarios"]
+    # There is no such folder, so no finding counts as known.
+    words = ["--plan", str(scratch.tree / plan_of(mutant)), "--known", "none"]
+    _, output = program.run(words, LONG)
+    if found := re.search(rf"^({re.escape(mutant.judge)}\.\S+): (.*)$", output, re.M):
+        program.must_pass_unmutated(words, LONG)
+        return Verdict("scenarios", found[2], found[1])
+    return Verdict()
+
+
+def plan_of(mutant: Mutant) -> Path:
+    return SCENARIOS / "planted" / f"{mutant.name}.json"
+
+
 def one_seed(seed: str) -> str:
     return f"{seed}..{int(seed) + 1}"
 
@@ -170,4 +189,4 @@ def some(names: list[str]) -> str:
     return ", ".join(names[:2]) + more
 
 
-KILLERS = {"scripts": scripts, "stress": stress, "sites": sites, "plant": plant, "simulation": simulation}
+KILLERS = {it.__name__: it for it in (scripts, stress, sites, plant, simulation, scenarios)}

@@ -16,6 +16,8 @@ is tried first, and then five kinds in this order:
     plant        its machines with programs, power cuts, new disks and old images: likewise
     simulation   a bounded campaign of crates/sim, which has its own brokers and sessions: not for mqtt and node
 
+A mutant whose row names a judge must be found by that judge of crates/scenarios, with its stored plan.
+
 A killer counts only if the same command passes with no mutant switched on.
 The exit code is 0 if every mutant applies, builds and is killed.
 """
@@ -29,15 +31,16 @@ from pathlib import Path
 
 import catalog
 from catalog import BadMutant, Mutant, Workspace
-from killers import KILLERS, Verdict
+from killers import KILLERS, SCENARIOS, Verdict, plan_of
 from scratch import ROOT, DoesNotBuild, Scratch
 
 
 def try_mutant(scratch: Scratch, mutant: Mutant, options: argparse.Namespace) -> tuple[str | None, dict[str, Verdict]]:
     """The verdicts by kind; with --all one of each, otherwise up to the first killer."""
     verdicts = {}
+    kinds = ["scenarios"] if mutant.judge and not options.all else options.kinds
     try:
-        for kind in sorted(options.kinds, key=lambda kind: not mutant.killer.startswith(kind)):
+        for kind in sorted(kinds, key=lambda kind: not mutant.killer.startswith(kind)):
             verdicts[kind] = KILLERS[kind](scratch, mutant, options)
             if verdicts[kind].by and not options.all:
                 break
@@ -51,11 +54,23 @@ def check(mutants: list[Mutant]) -> bool:
     for mutant in mutants:
         try:
             workspace.mutate(mutant)
+            if mutant.judge and not (ROOT / plan_of(mutant)).exists():
+                raise BadMutant(f"a row with a judge needs a plan in {plan_of(mutant)}")
         except BadMutant as error:
             failed += 1
             print(f"{mutant.file}: {mutant.name}: {error}")
     print(f"{len(mutants)} mutants, {failed} to be mended")
     return failed == 0
+
+
+def check_judges(mutants: list[Mutant]) -> bool:
+    """Returns whether each judge of the scenarios has a mutant."""
+    source = (ROOT / SCENARIOS / "src/judges.rs").read_text()
+    judges = {it.replace("_", "-") for it in re.findall(r"^    court\.(\w+)\(\);$", source, re.M)}
+    unmatched = judges ^ {mutant.judge for mutant in mutants if mutant.judge}
+    for judge in sorted(unmatched):
+        print(f"the judge {judge} {'has no mutant' if judge in judges else 'does not exist'}")
+    return not unmatched
 
 
 def campaign(mutants: list[Mutant], options: argparse.Namespace) -> bool:
@@ -141,7 +156,7 @@ def main() -> None:
     mutants = [mutant for mutant in known if re.search(options.pattern, mutant.name)]
     if not mutants:
         parser.error(f"no mutant is called {options.pattern}")
-    held = check(mutants) and (options.check or campaign(mutants, options))
+    held = check(mutants) and check_judges(known) and (options.check or campaign(mutants, options))
     sys.exit(0 if held else 1)
 
 
