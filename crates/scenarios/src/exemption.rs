@@ -15,6 +15,8 @@ pub(crate) enum Exemption {
     BrokerLostData,
     /// The consumer has warned that the broker does not mark its repeats.
     UnmarkedRepeats,
+    /// A lost message that matches two filters takes two packet ids, and the consumer sees only the gap in those.
+    LostCopies,
     /// A fault may have held an expired message up on its way, which the consumer cannot know.
     ExpiredInTransit,
     /// Crashes and broken links can use up the attempts of a handler that says "not now".
@@ -50,6 +52,7 @@ impl Exemption {
             Exemption::NoCopyOrSign => 4.0,
             Exemption::BrokerLostData => 10.0,
             Exemption::UnmarkedRepeats => 1.0,
+            Exemption::LostCopies => 1.0,
             Exemption::ExpiredInTransit => 1.0,
             Exemption::AttemptsUsedByFaults => 2.0,
             Exemption::LetterOnlyInLog => 1.0,

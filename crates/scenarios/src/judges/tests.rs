@@ -170,6 +170,38 @@ fn a_broker_that_loses_its_data_excuses_only_the_messages_that_it_held() {
 }
 
 #[test]
+fn a_lost_message_may_be_reported_once_for_each_of_its_copies() {
+    let is_false = |copies, lost| {
+        let mut plan = stored_plan("loss-is-reported-after-the-next-hand-over");
+        plan.broker.copies = copies;
+        let facts = [
+            Fact::Published(1),
+            Fact::Handled(vec![2]),
+            health(true, lost),
+        ];
+        let findings = judge(&plan, &History((0..).zip(facts).collect()));
+        findings.iter().any(|it| it.signature == "exact.false-loss")
+    };
+    assert!(!is_false(true, 2) && is_false(true, 3) && is_false(false, 2));
+}
+
+#[test]
+fn a_restored_broker_may_repeat_only_the_messages_in_its_backup() {
+    let count = |sum| {
+        let facts = [
+            (15_000, Fact::Published(4)),
+            (15_000, phase(Phase::Event(Event::Backup))),
+            (15_100, Fact::Handled(vec![4])),
+            (20_000, Fact::BrokerDown(Data::Restored)),
+            (90_000, Fact::Counted(sum)),
+        ];
+        consumer(&[1, 2, 3], &facts)
+    };
+    assert!(count(5).is_empty());
+    assert_eq!(count(6), ["exact.count"]);
+}
+
+#[test]
 fn a_dead_letter_keeps_the_properties() {
     let options = Consumer {
         properties: true,

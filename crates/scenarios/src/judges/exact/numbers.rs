@@ -7,7 +7,7 @@ use crate::exemption::Exemption;
 use crate::floor::allowance;
 use crate::history::{Data, Fact, History, Phase};
 use crate::judges::Court;
-use crate::plan::{Consumer, Event};
+use crate::plan::{Consumer, Event, Filters};
 
 /// What became of the messages of a run.
 #[derive(Default)]
@@ -63,7 +63,7 @@ impl Court<'_> {
         let messages = Messages::of(self.history);
         let at_risk = self.held_by_lost_brokers(&messages);
         self.losses_are_reported(consumer, &messages, &at_risk);
-        self.reported_losses_have_happened(&messages);
+        self.reported_losses_have_happened(consumer, &messages);
         if let Some(sum) = messages.counted {
             self.count_is_not_too_low(sum, &messages, &at_risk);
             self.count_is_not_too_high(sum, consumer, &messages);
@@ -132,9 +132,12 @@ impl Court<'_> {
         self.find(&["exact", "uncollected-letter"], detail);
     }
 
-    fn reported_losses_have_happened(&mut self, messages: &Messages) {
+    fn reported_losses_have_happened(&mut self, consumer: Consumer, messages: &Messages) {
         let (reported, missing) = (messages.reported_lost, messages.missing().count() as u64);
-        if reported > missing {
+        let has_copies = self.plan.broker.copies && consumer.filters != Filters::One;
+        if has_copies && (missing + 1..=2 * missing).contains(&reported) {
+            self.exempt(Exemption::LostCopies);
+        } else if reported > missing {
             let detail =
                 format!("{reported} messages were reported as lost, but {missing} are missing");
             self.find(&["exact", "false-loss"], detail);
