@@ -1,15 +1,15 @@
 //! Detects another node with this node's name, another process with its id, and its own former self with a lost disk.
 //!
-//! A process that finds a duplicate of its id falls silent in Raft. The two then tell each other whether they are
-//! *established*, that is, have known a leader for [`ESTABLISHED_AFTER`]:
+//! A process that finds a duplicate of its id falls silent in Raft. The two then tell each other how they stand, and
+//! the first difference decides which one continues:
 //!
-//! | this process | the other is established | the other is not |
-//! |---|---|---|
-//! | is established | both stop | the other stops |
-//! | is not | this one stops | both stop |
+//! 1. The one that is *established*, that is, has known a leader for [`ESTABLISHED_AFTER`].
+//! 2. The one with the higher [`DuplicateRank`].
+//! 3. The one with the lower incarnation.
 //!
-//! An idle copy that starts beside its original therefore stops. If both have taken part, as after a whole site was
-//! copied, neither history is chosen blindly.
+//! An idle copy that starts beside its original therefore stops. If the first rule does not decide, and each process
+//! has a leader and other voters, a whole site was copied. Both stop then, because the nodes of the two sites would
+//! choose independently, and mix their histories.
 //!
 //! From the handshake that reveals the duplicate, a process sends no vote and no acknowledgement until it has won, or
 //! the duplicate has not answered for [`DUPLICATE_SILENT`]. Before that handshake, both may speak under one id, and the
@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use protocol::channel::keys::Incarnation;
 use protocol::name::Name;
-use protocol::wire::{Body, Duplicate};
+use protocol::wire::{Body, Duplicate, DuplicateRank};
 use raft::{NodeKey, Time};
 
 use crate::context::Context;
@@ -58,8 +58,8 @@ pub(crate) struct Duplicates {
 struct Contest {
     duplicate: Incarnation,
     name: Name,
-    /// Whether this process is established. It is fixed at the first contact, so that both compare the same values.
-    stood: bool,
+    /// How this process stands. It is fixed at the first contact, so that both compare the same values.
+    ours: Duplicate,
     notify_at: Time,
     /// Until when this process stays silent in Raft. `None` once it has won.
     until: Option<Time>,
@@ -130,7 +130,10 @@ impl Duplicates {
         let contest = Contest {
             duplicate,
             name: name.clone(),
-            stood: self.is_established(cx),
+            ours: Duplicate {
+                stood: self.is_established(cx),
+                rank: Some(rank(cx)),
+            },
             notify_at: cx.now,
             until: Some(cx.now + cx.time_limit(DUPLICATE_SILENT, 3)),
         };
@@ -142,14 +145,12 @@ impl Duplicates {
     fn notify_duplicate(&mut self, cx: &mut Context) {
         if let Some(contest) = &mut self.contest {
             contest.notify_at = cx.now + DUPLICATE_INTERVAL;
-            let duplicate = Body::Duplicate(Duplicate {
-                stood: contest.stood,
-            });
+            let duplicate = Body::Duplicate(contest.ours);
             cx.endpoint.send_in_lobby(&contest.name, &duplicate);
         }
     }
 
-    /// The duplicate has said whether it is established. Returns a reason if this process must stop.
+    /// The duplicate has said how it stands. Returns a reason if this process must stop.
     pub(crate) fn on_duplicate(
         &mut self,
         cx: &mut Context,
@@ -160,11 +161,11 @@ impl Duplicates {
         self.on_duplicate_lives(cx, from, duplicate);
         self.notify_duplicate(cx);
         let contest = self.contest.as_mut()?;
-        match (contest.stood, theirs.stood) {
-            // The duplicate is silent already, and stops when it hears that this process is established.
-            (true, false) => contest.until = None,
-            (true, true) | (false, _) => return Some(StopReason::Twin(from.clone())),
+        if !outlasts((contest.ours, cx.endpoint.incarnation), (theirs, duplicate)) {
+            return Some(StopReason::Twin(from.clone()));
         }
+        // The duplicate is silent already, and stops when it hears how this process stands.
+        contest.until = None;
         None
     }
 
@@ -240,6 +241,32 @@ impl Duplicates {
     }
 }
 
+fn rank(cx: &Context) -> DuplicateRank {
+    let Some(raft) = &cx.raft else {
+        return DuplicateRank::default();
+    };
+    DuplicateRank {
+        is_led: cx.is_led(),
+        has_other_voters: cx.voters().keys().any(|key| *key != cx.endpoint.key),
+        term: raft.term(),
+        last_index: raft.last_index(),
+    }
+}
+
+/// Whether the first of two processes with one node id continues.
+fn outlasts(
+    (ours, own): (Duplicate, Incarnation),
+    (theirs, other): (Duplicate, Incarnation),
+) -> bool {
+    let is_of_site = |rank: DuplicateRank| rank.is_led && rank.has_other_voters;
+    match (ours.rank, theirs.rank) {
+        _ if ours.stood != theirs.stood => ours.stood,
+        (Some(ours), Some(theirs)) if is_of_site(ours) && is_of_site(theirs) => false,
+        (Some(ours), Some(theirs)) => ours.cmp(&theirs).then(other.cmp(&own)).is_gt(),
+        (None, _) | (_, None) => false,
+    }
+}
+
 /// Detects a voter with this node's name and another id, which is this node before it lost its disk.
 pub(crate) fn wiped(cx: &Context) -> Option<Trouble> {
     // The remedy needs a leader.
@@ -260,11 +287,26 @@ pub(crate) fn wiped(cx: &Context) -> Option<Trouble> {
 
 #[cfg(test)]
 mod tests {
+    use raft::{Index, Term};
+
     use super::*;
     use crate::tests::context::{config, leader};
 
+    fn standing(stood: bool, is_led: bool, has_other_voters: bool, term: u64) -> Duplicate {
+        let rank = DuplicateRank {
+            is_led,
+            has_other_voters,
+            term: Term(term),
+            last_index: Index(9),
+        };
+        Duplicate {
+            stood,
+            rank: Some(rank),
+        }
+    }
+
     #[test]
-    fn only_an_established_process_outlasts_its_duplicate() {
+    fn a_process_is_silent_until_it_has_outlasted_its_duplicate() {
         let (name, copy) = (Name::new("a").unwrap(), Incarnation([2; 16]));
         for (known_for, stood, stops) in [(10, false, false), (10, true, true), (9, false, true)] {
             let (mut cx, mut duplicates) = (leader(&config()), Duplicates::default());
@@ -273,8 +315,28 @@ mod tests {
             duplicates.on_message(&mut cx, &name, NodeKey(1), copy);
             assert!(duplicates.is_silent());
 
-            let stop = duplicates.on_duplicate(&mut cx, &name, copy, Duplicate { stood });
+            let of_older_release = Duplicate { stood, rank: None };
+            let stop = duplicates.on_duplicate(&mut cx, &name, copy, of_older_release);
             assert_eq!((stop.is_some(), duplicates.is_silent()), (stops, stops));
+        }
+    }
+
+    #[test]
+    fn one_of_two_continues_unless_a_whole_site_was_copied() {
+        let (low, high) = (Incarnation([1; 16]), Incarnation([2; 16]));
+        let alone = standing(true, true, false, 5);
+        let of_site = standing(true, true, true, 5);
+        for (first, second, continues) in [
+            (alone, alone, [false, true]),
+            (alone, standing(true, true, false, 4), [true, false]),
+            (alone, standing(true, false, true, 6), [true, false]),
+            (alone, standing(false, true, true, 6), [true, false]),
+            (of_site, standing(true, true, false, 6), [true, false]),
+            (of_site, standing(true, true, true, 6), [false, false]),
+        ] {
+            let (first, second) = ((first, high), (second, low));
+            let found = [outlasts(first, second), outlasts(second, first)];
+            assert_eq!(found, continues, "{first:?} {second:?}");
         }
     }
 }

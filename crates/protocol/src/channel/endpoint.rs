@@ -121,6 +121,8 @@ pub struct Endpoint {
     /// Questions and answers to processes that take several in one frame.
     gathered: BTreeMap<Name, Gathered>,
     admitted: Vec<(Name, NodeKey, Incarnation)>,
+    /// The newest challenge of each peer, while echoes are withheld.
+    withheld: Option<BTreeMap<NodeKey, (Name, u64)>>,
 }
 
 impl Endpoint {
@@ -169,6 +171,7 @@ impl Endpoint {
             neighbours: None,
             announced: Vec::new(),
             admitted: Vec::new(),
+            withheld: None,
         }
     }
 

@@ -224,6 +224,26 @@ pub struct Duplicate {
     /// It has known a leader for long.
     #[n(0)]
     pub stood: bool,
+    /// Decides if `stood` does not. Older releases omit it, and then both processes stop.
+    #[n(1)]
+    pub rank: Option<DuplicateRank>,
+}
+
+/// How far one of two processes with the same node id has come. The fields are compared in this order.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
+pub struct DuplicateRank {
+    /// Whether it knows a leader.
+    #[n(0)]
+    pub is_led: bool,
+    /// Whether another node votes in its cluster.
+    #[n(1)]
+    pub has_other_voters: bool,
+    /// Its current term.
+    #[n(2)]
+    pub term: raft::Term,
+    /// Where its log ends.
+    #[n(3)]
+    pub last_index: raft::Index,
 }
 
 /// Tells a starting node that its name is taken.

@@ -16,6 +16,7 @@ impl Replica {
     /// Enters the running phase, once the node's name is known to be free.
     pub(super) fn run(&mut self) {
         self.cx.phase = Phase::Running;
+        self.cx.endpoint.release_echoes();
         self.measure_distance();
         if let Some(formation) = self.cx.lobby.formation().cloned() {
             self.start_consensus(&formation);

@@ -280,6 +280,12 @@ impl Replica {
         // A frame of a process that is not admitted yet cannot be read, and may be a heartbeat too.
         let mut may_be_heartbeat =
             self.cx.mode.is_elect() && self.cx.endpoint.is_cluster_broadcast(&topic, payload);
+        // A copy of this node's directory leads without this node's vote, as another cluster does.
+        if may_be_heartbeat
+            && matches!(&topic, Topic::Broadcast { from } if *from == self.cx.endpoint.name)
+        {
+            self.note_foreign_broadcast(&topic, payload);
+        }
         for incoming in received? {
             may_be_heartbeat &= matches!(
                 &incoming.body,

@@ -153,6 +153,7 @@ impl Replica {
             config_problem: None,
             reported_troubles: Vec::new(),
         };
+        replica.cx.endpoint.withhold_echoes();
         replica.inherit(config.bequest);
         Ok(replica)
     }

@@ -595,7 +595,13 @@ fn bodies() -> Vec<(&'static str, Body)> {
         ("not-yet", reply(Answer::NotYet("soon".into()))),
         ("refused", reply(Answer::Refused("never".into()))),
         ("transferred", reply(Answer::Transferred("gw-2".into()))),
-        ("twin", Body::Duplicate(Duplicate { stood: true })),
+        (
+            "twin",
+            Body::Duplicate(Duplicate {
+                stood: true,
+                rank: None,
+            }),
+        ),
         (
             "roll-call",
             Body::RollCall(RollCall {
@@ -995,6 +1001,23 @@ fn frames_of_replicas() {
     ] {
         assert_pinned(VERSION, VERSION, &variant(&body), &body);
     }
+}
+
+/// The rank is an added field, which older releases skip.
+#[test]
+fn a_duplicate_with_a_rank() {
+    let rank = protocol::wire::DuplicateRank {
+        is_led: true,
+        has_other_voters: false,
+        term: Term(4),
+        last_index: Index(9),
+    };
+    let body = Body::Duplicate(Duplicate {
+        stood: true,
+        rank: Some(rank),
+    });
+    assert_eq!(body.version(), USUAL);
+    assert_pinned(VERSION, USUAL, "twin-with-rank", &body);
 }
 
 /// Both are added fields, which any version may skip.

@@ -509,7 +509,7 @@ fn a_duplicate_that_dies_at_once_is_waited_for_and_forgotten() {
 
 /// Simulated clocks begin at one second: neither has stood for ten.
 #[test]
-fn of_two_that_have_not_stood_none_goes_on() {
+fn of_two_that_have_not_stood_the_one_with_a_leader_goes_on() {
     let mut sites = with_copy_of_c(3 * SECOND);
     assert!(sites.here.now < Time(10_000_000));
     sites.bridge();
@@ -518,11 +518,8 @@ fn of_two_that_have_not_stood_none_goes_on() {
         stop_reason(&sites.there, "c"),
         Some(StopReason::Twin(name("c")))
     );
-    assert_eq!(
-        stop_reason(&sites.here, "c"),
-        Some(StopReason::Twin(name("c")))
-    );
-    sites.here.assert_alive("a");
+    assert_eq!(stop_reason(&sites.here, "c"), None);
+    sites.here.assert_alive("c");
 }
 
 // A lost disk.

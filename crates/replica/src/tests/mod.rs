@@ -5,6 +5,7 @@
 
 mod auto;
 mod clients;
+mod clones;
 mod compaction;
 pub(crate) mod context;
 mod crowds;

@@ -21,6 +21,9 @@ const MAX_PARSED: usize = 1_024;
 /// How many announcements of addresses may wait to be taken. Further ones are dropped, and repeated by their senders.
 const MAX_ANNOUNCED: usize = 256;
 
+/// How many echoes are withheld. Further challenges are dropped, and repeated by their senders.
+const MAX_WITHHELD: usize = 1_024;
+
 /// A frame that is authentic and fresh.
 #[derive(Debug)]
 pub struct Incoming {
@@ -77,6 +80,21 @@ impl Endpoint {
     /// Takes the addresses that peers have announced since the last call.
     pub fn take_announced(&mut self) -> Vec<Announced> {
         std::mem::take(&mut self.announced)
+    }
+
+    /// Echoes no challenge until [`Endpoint::release_echoes`], so that no peer admits this process.
+    ///
+    /// A peer that admits a process stops listening to any other with the same node id.
+    pub fn withhold_echoes(&mut self) {
+        self.withheld.get_or_insert_default();
+    }
+
+    /// Sends the echoes that were withheld, and all later ones at once.
+    pub fn release_echoes(&mut self) {
+        for (name, challenge) in self.withheld.take().unwrap_or_default().into_values() {
+            let answer = self.handshake(None, Some(challenge));
+            self.send_in_lobby(&name, &answer);
+        }
     }
 
     /// Reads a topic; `None` for any that is none of ours.
@@ -153,10 +171,13 @@ impl Endpoint {
                 }
                 let delivery = self.admit_or_deliver(incoming, &header, to, now);
                 if !self.peers.is_admitted(header.node_key, header.incarnation) {
-                    self.challenge(header.node_key, from, now);
                     let speaks_for_itself =
                         |i: &Incoming| matches!(i.body, Body::Probe | Body::Occupied(_));
                     let incoming = delivery.incoming.filter(speaks_for_itself);
+                    // One of two processes with the same name is about to stop, and should not be admitted first.
+                    if incoming.is_none() {
+                        self.challenge(header.node_key, from, now);
+                    }
                     let kept = Vec::new();
                     return Ok(Delivery { kept, incoming });
                 }
@@ -354,19 +375,30 @@ impl Endpoint {
             kept = self.admit(header, &incoming.from, echo, now);
         }
         if let (Some(challenge), Destination::One(_)) = (handshake.challenge, to) {
-            let admitted = self.peers.is_admitted(header.node_key, header.incarnation);
-            let own = match admitted {
-                true => None,
-                false => self.peers.challenge(&self.nonces, header.node_key, now),
-            };
-            let answer = self.handshake(own, Some(challenge));
-            self.send_in_lobby(&incoming.from, &answer);
+            self.echo(header, &incoming.from, challenge, now);
         }
         self.hear_addresses(incoming.from, header, handshake);
         Delivery {
             kept,
             incoming: None,
         }
+    }
+
+    /// Answers a challenge, and challenges its sender in turn unless that is admitted.
+    fn echo(&mut self, header: &Header, from: &Name, challenge: u64, now: Time) {
+        if let Some(withheld) = &mut self.withheld {
+            if withheld.len() < MAX_WITHHELD {
+                withheld.insert(header.node_key, (from.clone(), challenge));
+            }
+            return;
+        }
+        let admitted = self.peers.is_admitted(header.node_key, header.incarnation);
+        let own = match admitted {
+            true => None,
+            false => self.peers.challenge(&self.nonces, header.node_key, now),
+        };
+        let answer = self.handshake(own, Some(challenge));
+        self.send_in_lobby(from, &answer);
     }
 
     /// Only an admitted process is believed: any other frame may be played back. An echo without addresses says that

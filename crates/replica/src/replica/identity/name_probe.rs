@@ -2,6 +2,9 @@
 //!
 //! A starting node sends a probe to its own name, and any node that already has the name answers. If two start at once,
 //! only one stays. The broker also returns the probe to its sender, which measures the round trip.
+//!
+//! Until its name is found free, a process echoes no challenge. If it were admitted, it would displace a running node
+//! with the same id at that node's peers, and silence it (`duplicates.rs`), at each start by a supervisor.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -107,6 +110,10 @@ impl Replica {
             self.cx
                 .endpoint
                 .send_in_lobby(&me, &Body::Occupied(occupied));
+        } else if self.cx.phase != Phase::Running && !self.name_probe.is_under_way() {
+            // The other process may have subscribed only after our probe had passed the broker.
+            self.probe();
+            self.await_namesakes(false);
         }
     }
 
@@ -428,6 +435,22 @@ mod tests {
             hear(&mut here, &objections, now);
             let have_stopped = [here, comes].map(|node| node.cx.phase == Phase::Stopped);
             assert_eq!(have_stopped, [!stays, stays], "{first} {second} {has_led}");
+        }
+    }
+
+    #[test]
+    fn one_of_two_stops_although_the_later_has_missed_the_first_probe() {
+        for (first, later) in [(7, 8), (8, 7)] {
+            let (mut first, mut later) = (node(first), node(later));
+            let missed = connect(&mut first, 0, Time(0));
+            hear(&mut first, &missed, Time(0));
+            let mut frames = connect(&mut later, 0, Time(0));
+            for _ in 0..3 {
+                let answers = hear(&mut first, &frames, Time(0));
+                frames = hear(&mut later, &answers, Time(0));
+            }
+            let stopped = [first, later].map(|node| node.cx.phase == Phase::Stopped);
+            assert_ne!(stopped[0], stopped[1]);
         }
     }
 
