@@ -157,8 +157,8 @@ macro_rules! settings_table {
                 default: "off",
                 file: InFile::Optional("homeassistant", "prefix")
             } option home_assistant => |node, prefix| node.home_assistant(prefix);
-            /// For a rolling upgrade or downgrade: the newest frame version to speak, 1 to 3
-            frame_version: u8 { value: "N", default: "3", range: Some(1..=3) }
+            /// For a rolling upgrade or downgrade: the newest frame version to speak, 1 to 4
+            frame_version: u8 { value: "N", default: "4", range: Some(1..=4) }
                 option frame_version => |node, newest| node.frame_version(newest);
         }
         HTTP {

@@ -56,6 +56,7 @@ pub use client::{
     Client, ClientEffect, ClientEvent, ClientInput, ClientPlan, is_for_client, is_from_client,
 };
 pub use clock::{SteadyClock, SystemClocks};
+pub use context::misleads_older_builds;
 pub use failover::{Failover, FailoverError};
 pub use formation::Plan;
 pub use formation::evidence::KeysOnDisk;

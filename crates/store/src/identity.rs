@@ -27,7 +27,13 @@ pub struct Identity {
     /// How far the forming of the cluster has come, in the owner's own encoding.
     #[cbor(n(3), with = "optional_bytes")]
     pub formation: Option<Bytes>,
+    /// Whether programs that know only the first format have to refuse the directory. This is stored as the file's format.
+    #[cbor(skip)]
+    pub bars_older_programs: bool,
 }
+
+/// The format of an identity that bars older programs. Its layout is that of [`FORMAT`].
+const BARRING_FORMAT: u32 = 2;
 
 /// An absent formation record is null.
 mod optional_bytes {
@@ -67,7 +73,11 @@ fn encode(identity: &Identity) -> Vec<u8> {
     let body = minicbor::to_vec(identity).expect("memory takes every byte");
     let mut bytes = Vec::with_capacity(HEADER + body.len());
     bytes.extend_from_slice(MAGIC);
-    bytes.extend_from_slice(&FORMAT.to_le_bytes());
+    let format = match identity.bars_older_programs {
+        true => BARRING_FORMAT,
+        false => FORMAT,
+    };
+    bytes.extend_from_slice(&format.to_le_bytes());
     bytes.extend_from_slice(&[0; 4]);
     bytes.extend_from_slice(&(body.len() as u32).to_le_bytes());
     bytes.extend_from_slice(&body);
@@ -97,20 +107,24 @@ fn decode(bytes: &[u8]) -> Result<Identity, OpenError> {
     if &bytes[..8] != MAGIC || word(12) != crc(bytes) {
         return rot(0, "the checksum is wrong");
     }
-    if word(8) > FORMAT {
+    if word(8) > BARRING_FORMAT {
         return Err(OpenError::NewerFormat {
             file: file(),
             found: word(8),
-            supported: FORMAT,
+            supported: BARRING_FORMAT,
         });
     }
     if word(16) as usize != bytes.len() - HEADER {
         return rot(16, "the file's length has changed");
     }
-    minicbor::decode(&bytes[HEADER..]).map_err(|error| OpenError::Undecodable {
+    let identity = minicbor::decode(&bytes[HEADER..]).map_err(|error| OpenError::Undecodable {
         file: file(),
         offset: HEADER as u64,
         what: error.to_string(),
+    })?;
+    Ok(Identity {
+        bars_older_programs: word(8) == BARRING_FORMAT,
+        ..identity
     })
 }
 
@@ -149,6 +163,7 @@ mod tests {
             key: NodeKey(9),
             cluster: "c".to_owned(),
             formation: Some(Bytes::from_static(b"f")),
+            bars_older_programs: false,
         }
     }
 
@@ -167,6 +182,17 @@ mod tests {
             ..identity()
         };
         assert_eq!(decode(&encode(&unformed)).expect("valid"), unformed);
+    }
+
+    #[test]
+    fn an_identity_that_bars_older_programs_has_the_second_format() {
+        let barring = Identity {
+            bars_older_programs: true,
+            ..identity()
+        };
+        let bytes = encode(&barring);
+        assert_eq!(bytes[8..12], [2, 0, 0, 0]);
+        assert_eq!(decode(&bytes).expect("valid"), barring);
     }
 
     #[test]

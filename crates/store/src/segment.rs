@@ -13,7 +13,7 @@ use crate::error::{DiskError, Doing, OpenError};
 use crate::files;
 use crate::frame::{self, Place};
 
-/// The format of everything in the directory.
+/// The format of everything in the directory, except an identity that bars older programs.
 pub(crate) const FORMAT: u32 = 1;
 
 /// The bytes before the first frame.

@@ -218,6 +218,7 @@ impl<D: Disk> Store<D> {
             key,
             cluster: options.cluster.clone(),
             formation: None,
+            bars_older_programs: false,
         };
         let segment_bytes = segment_bytes(options);
         let mut first = Preparation::begin(&disk, key, 1, segment_bytes)?;
@@ -316,14 +317,33 @@ impl<D: Disk> Store<D> {
         if self.identity.formation.as_ref() == Some(&record) {
             return Ok(());
         }
-        let formed = Identity {
+        self.replace_identity(Identity {
             formation: Some(record),
             ..self.identity.clone()
-        };
-        let written = identity::write(&self.disk, &formed, files::IDENTITY_TMP);
+        })
+    }
+
+    /// Makes programs that know only the first format refuse this directory from now on. Call it before writing an
+    /// entry that they would misread. Only the first call writes, and it is durable before it returns.
+    ///
+    /// # Errors
+    /// Any error is final, as for [`Store::write`].
+    pub fn bar_older_programs(&mut self) -> Result<(), WriteError> {
+        self.refuse_write_if_failed()?;
+        if self.identity.bars_older_programs {
+            return Ok(());
+        }
+        self.replace_identity(Identity {
+            bars_older_programs: true,
+            ..self.identity.clone()
+        })
+    }
+
+    fn replace_identity(&mut self, identity: Identity) -> Result<(), WriteError> {
+        let written = identity::write(&self.disk, &identity, files::IDENTITY_TMP);
         let written = written.map_err(WriteError::from);
         self.remember_failure(written)?;
-        self.identity = formed;
+        self.identity = identity;
         Ok(())
     }
 

@@ -517,7 +517,7 @@ impl NodeBuilder {
         self
     }
 
-    /// Limits the protocol version, from 1 to 3, for a rolling upgrade or downgrade. The default is 3.
+    /// Limits the protocol version, from 1 to 4, for a rolling upgrade or downgrade. The default is 4.
     ///
     /// While a node with version 1 is online, the cluster can neither change its members nor transfer leadership.
     pub fn frame_version(mut self, newest: u8) -> NodeBuilder {

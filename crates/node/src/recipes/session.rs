@@ -1,7 +1,7 @@
 //! A lease that keeps itself alive, and what is held under it.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,7 +14,6 @@ use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
 
 use crate::boxed::boxed;
-use crate::brokers::setup::random;
 use crate::clock;
 use crate::error::{Error, Result};
 use crate::state::kv::Kv;
@@ -22,9 +21,6 @@ use crate::state::renewals::next_slot;
 
 /// How often a session is kept alive within its time to live, by default.
 pub(super) const RENEWALS: u32 = 3;
-
-/// The low bits of an entry's number count the entries of its session. The others are the session's tag.
-const COUNT_BITS: u32 = 40;
 
 /// How many times as often a session is kept alive where answers take long.
 const SLOW_RENEWALS: u32 = 4;
@@ -51,11 +47,7 @@ struct Inner {
     ttl: Duration,
     /// `None` once it has ended.
     until: Arc<watch::Sender<Option<Time>>>,
-    /// Tells this session's entries from those of a twin. See [`Session::is_of_twin`].
-    tag: u64,
     entries: AtomicU64,
-    /// The lease belongs to a twin too, so this session must not revoke it.
-    is_abandoned: AtomicBool,
     keeper: JoinHandle<()>,
     /// For what is left to do when it, or what is held under it, is dropped, on whatever thread.
     runtime: Handle,
@@ -78,19 +70,8 @@ impl Session {
         let kv = kv.in_this_cluster();
         let granted = kv.grant(ttl).await?;
         let ttl = Duration::from_millis(granted.grant.ttl_ms);
-        let (lease, until) = (granted.lease(), granted.until());
-        Session::of_lease(kv, lease, ttl, until, renewals)
-    }
-
-    pub(super) fn of_lease(
-        kv: Kv,
-        lease: LeaseId,
-        ttl: Duration,
-        until: Time,
-        renewals: u32,
-    ) -> Result<Session> {
-        let tag = u64::from_be_bytes(random()?) >> COUNT_BITS;
-        let until = Arc::new(watch::Sender::new(Some(until)));
+        let lease = granted.lease();
+        let until = Arc::new(watch::Sender::new(Some(granted.until())));
         let keeper = rt::spawn(boxed(keep_alive(
             kv.clone(),
             lease,
@@ -104,9 +85,7 @@ impl Session {
                 lease,
                 ttl,
                 until,
-                tag,
-                entries: AtomicU64::new(tag << COUNT_BITS),
-                is_abandoned: AtomicBool::new(false),
+                entries: AtomicU64::new(0),
                 keeper,
                 runtime: Handle::current(),
             }),
@@ -166,9 +145,6 @@ impl Session {
     /// Fails if the lease could not be revoked, in which case it expires after its TTL. See [`Kv::revoke`].
     pub async fn end(&self) -> Result<()> {
         self.inner.stop();
-        if self.inner.is_abandoned.load(Ordering::Relaxed) {
-            return Ok(());
-        }
         match self.inner.kv.revoke(self.inner.lease).await {
             Ok(_) | Err(Error::NoSuchLease) => Ok(()),
             Err(error) => Err(error),
@@ -199,21 +175,6 @@ impl Session {
         let number = self.inner.entries.fetch_add(1, Ordering::Relaxed);
         format!("{:016x}-{number}", self.lease().0)
     }
-
-    /// Whether an entry's name is that of a *twin*: another session with the same lease id.
-    ///
-    /// A lease id is a log index. A node that runs on an old copy of its disk can grant one that the real cluster grants too.
-    pub(crate) fn is_of_twin(&self, name: &[u8]) -> bool {
-        let rest = name.strip_prefix(format!("{:016x}-", self.lease().0).as_bytes());
-        let number = rest.and_then(|rest| str::from_utf8(rest).ok()?.parse::<u64>().ok());
-        number.is_some_and(|number| number >> COUNT_BITS != self.inner.tag)
-    }
-
-    /// Ends the session, but leaves its lease to a twin.
-    pub(crate) fn abandon(&self) {
-        self.inner.is_abandoned.store(true, Ordering::Relaxed);
-        self.inner.stop();
-    }
 }
 
 impl Inner {
@@ -227,9 +188,6 @@ impl Inner {
 impl Drop for Inner {
     fn drop(&mut self) {
         self.stop();
-        if *self.is_abandoned.get_mut() {
-            return;
-        }
         // What is held goes soon rather than when its time is over, if the runtime still runs.
         let (kv, lease) = (self.kv.clone(), self.lease);
         rt::spawn_on(

@@ -174,7 +174,7 @@ impl Disk {
         }
         if !writes.is_empty() {
             let started = Instant::now();
-            let written = self.store.write_only(&writes).map(Written::Persisted);
+            let written = self.persist(&writes).map(Written::Persisted);
             self.load.syncs.observe(started.elapsed());
             if !self.report(written) {
                 return false;
@@ -183,6 +183,13 @@ impl Disk {
         }
         self.load.waiting.fetch_sub(done, Ordering::Relaxed);
         true
+    }
+
+    fn persist(&mut self, writes: &[Persist]) -> Result<PersistSeq, WriteError> {
+        if (writes.iter()).any(|write| replica::misleads_older_builds(&write.entries)) {
+            self.store.bar_older_programs()?;
+        }
+        self.store.write_only(writes)
     }
 
     /// Waits for the next job. Meanwhile it tidies the store in small steps, so that no job waits for more than one.
@@ -237,5 +244,23 @@ impl Disk {
             Err(error) => (Written::Failed(error), false),
         };
         self.reports.send(report).is_ok() && goes_on
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use crate::testing::lone_node;
+
+    #[tokio::test]
+    async fn the_first_lease_closes_the_directory_to_older_programs() {
+        let (node, _broker, dir) = lone_node().await;
+        let format = || std::fs::read(dir.path().join("identity")).expect("a file")[8];
+        node.put("door", "open").await.expect("written");
+        assert_eq!(format(), 1);
+        let granted = node.kv().grant(Duration::from_secs(60)).await;
+        granted.expect("a lease");
+        assert_eq!(format(), 2);
     }
 }

@@ -26,7 +26,7 @@ use crate::name::{ALL, MAX_NAME, Name};
 /// The versions have one header and one seal. What they differ in is what a body may say, which
 /// `Body::version` in `wire` tells: a process must not be told in a version that it reads what
 /// it would not understand.
-pub const VERSION: u8 = 3;
+pub const VERSION: u8 = 4;
 
 /// The version that frames have where both sides speak it. A newer one is used only for a body that needs it.
 pub const USUAL: u8 = 2;

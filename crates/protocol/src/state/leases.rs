@@ -14,6 +14,12 @@ pub const MAX_LEASES: usize = 65_536;
 /// How many keys one lease may hold.
 pub const MAX_LEASE_KEYS: usize = 10_000;
 
+/// A tagged id has this bit, which no log index reaches, and no higher one. JavaScript's numbers are exact below 2^53.
+const TAGGED: u64 = 1 << 52;
+
+/// How many low bits of a tagged id are random. The others are the low bits of the log index.
+const TAG_BITS: u32 = 24;
+
 /// All leases.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Leases(BTreeMap<LeaseId, Lease>);
@@ -54,12 +60,22 @@ impl Leases {
         self.0.range(beyond..).map(|(id, lease)| (*id, lease))
     }
 
-    /// A new one, called by the entry that grants it; `None` if there are too many.
-    pub(crate) fn grant(&mut self, at: Index, ttl_ms: u64) -> Option<LeaseId> {
+    /// Whether any lease has a tagged id.
+    pub fn has_tagged(&self) -> bool {
+        self.after(LeaseId(TAGGED - 1)).next().is_some()
+    }
+
+    /// Adds the lease that the entry `at` grants. Returns `None` if there are too many.
+    ///
+    /// Two histories of a cluster can each grant a lease at the same index, so the leader adds a random `tag`. The
+    /// index alone is the id in entries without one, and if the tagged id is in use.
+    pub(crate) fn grant(&mut self, at: Index, tag: Option<u32>, ttl_ms: u64) -> Option<LeaseId> {
         if self.0.len() >= MAX_LEASES {
             return None;
         }
-        let lease = LeaseId(at.0);
+        let tagged = tag.map(|tag| tagged_id(at, tag));
+        let unused = tagged.filter(|lease| !self.0.contains_key(lease));
+        let lease = unused.unwrap_or(LeaseId(at.0));
         self.insert(lease, ttl_ms);
         Some(lease)
     }
@@ -85,5 +101,36 @@ impl Leases {
         if let Some(lease) = self.0.get_mut(&to) {
             lease.keys.insert(key.clone());
         }
+    }
+}
+
+fn tagged_id(at: Index, tag: u32) -> LeaseId {
+    let tag = u64::from(tag) % (1 << TAG_BITS);
+    LeaseId(TAGGED | (((at.0 << TAG_BITS) | tag) % TAGGED))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_tagged_id_is_no_log_index_and_is_exact_in_javascript() {
+        for (at, tag, id) in [
+            (7, None, 7),
+            (7, Some(0xAB12_3456), 0x10_0000_0712_3456),
+            (u64::MAX, Some(u32::MAX), (1 << 53) - 1),
+        ] {
+            let mut leases = Leases::default();
+            assert_eq!(leases.grant(Index(at), tag, 100), Some(LeaseId(id)));
+            assert_eq!(leases.has_tagged(), tag.is_some());
+        }
+    }
+
+    #[test]
+    fn an_id_that_is_in_use_is_not_granted_again() {
+        let (mut leases, later) = (Leases::default(), 7 + (1 << 28));
+        leases.grant(Index(7), Some(1), 100);
+        let second = leases.grant(Index(later), Some(1), 100);
+        assert_eq!((second, leases.len()), (Some(LeaseId(later)), 2));
     }
 }

@@ -52,6 +52,8 @@ pub const MAX_ANSWER_BYTES: usize = 64 << 10;
 pub const LEASE_TTL_MS: std::ops::RangeInclusive<u64> = 100..=31_536_000_000;
 
 /// The id of a lease. Keys that are attached to a lease are deleted when it ends.
+///
+/// Ids are below 2^53. They are partly random, so their order does not tell which lease is older.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Encode, Decode)]
 #[cbor(transparent)]
 pub struct LeaseId(#[n(0)] pub u64);

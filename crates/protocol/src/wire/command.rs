@@ -9,6 +9,9 @@ use crate::wire::{Write, append_to, from_slice};
 /// Room for the encoding of a put beside its key and value.
 const PUT_OVERHEAD: usize = 64;
 
+/// The frame version that has [`tagged_command`]. An older build would skip the tag, and grant another lease id.
+pub const LEASE_TAG_VERSION: u8 = 4;
+
 /// The data of a command in the log.
 #[derive(Debug, Encode, Decode)]
 pub(crate) struct LoggedWrite {
@@ -18,6 +21,9 @@ pub(crate) struct LoggedWrite {
     pub(crate) write: Write,
     #[n(2)]
     pub(crate) begun: Option<Index>,
+    /// With a grant: the leader's random number for the lease's id.
+    #[n(3)]
+    pub(crate) lease_tag: Option<u32>,
 }
 
 impl LoggedWrite {
@@ -49,6 +55,7 @@ impl LoggedWrite {
             settled,
             write: Write::put(key, value),
             begun,
+            lease_tag: None,
         })
     }
 }
@@ -61,6 +68,18 @@ pub fn command(
     begun: Option<Index>,
     write: Write,
 ) -> Command {
+    tagged_command(client, request, settled, begun, write, None)
+}
+
+/// Like [`command`], but with a random number for the id of the lease that `write` grants.
+pub fn tagged_command(
+    client: ClientId,
+    request: RequestNumber,
+    settled: Option<RequestNumber>,
+    begun: Option<Index>,
+    write: Write,
+    lease_tag: Option<u32>,
+) -> Command {
     let mut data = Vec::with_capacity(match &write {
         Write::Put { key, value, .. } => key.len() + value.len() + PUT_OVERHEAD,
         _ => 0,
@@ -69,6 +88,7 @@ pub fn command(
         settled,
         write,
         begun,
+        lease_tag,
     };
     append_to(&logged, &mut data);
     Command::new(client, request, data.into())
@@ -88,7 +108,15 @@ pub(crate) fn command_version(command: &Command) -> u8 {
     if command.client == OWN {
         return LoggedWrite::read(&command.data).map_or(2, |logged| logged.write.version().max(2));
     }
+    if has_lease_tag(&command.data) {
+        return LEASE_TAG_VERSION;
+    }
     older(&command.data).map_or(2, |older| if older { 1 } else { 2 })
+}
+
+/// The tag is the fourth field, and absent fields at the end are not encoded.
+fn has_lease_tag(data: &[u8]) -> bool {
+    matches!(minicbor::Decoder::new(data).array(), Ok(Some(4..)))
 }
 
 /// Whether a logged write is one that every build applies alike.

@@ -11,6 +11,8 @@ mod replies;
 mod time;
 mod versions;
 
+pub use versions::misleads_older_builds;
+
 use std::time::Duration;
 
 use protocol::channel::endpoint::Endpoint;

@@ -5,8 +5,9 @@
 //! with its old build, it rejects the frames that it cannot read, and logs that.
 
 use protocol::channel::frame::{OLDEST, USUAL};
+use protocol::wire::command::LEASE_TAG_VERSION;
 use protocol::wire::{payload_version, snapshot_version};
-use raft::{Durable, NodeKey};
+use raft::{Durable, Entry, NodeKey};
 
 use crate::context::Context;
 
@@ -51,6 +52,22 @@ impl Context {
         self.versions_below(version).flatten().next().is_none()
     }
 
+    /// Whether this leader may put a random tag into the id of a new lease. No older node can follow the log past it.
+    ///
+    /// An untagged id delays nothing, so this waits for more than [`Context::all_speak`] does: for each older process
+    /// that this one has ever admitted, and for observers that have not said yet which build they run.
+    pub(crate) fn may_tag_leases(&self) -> bool {
+        let peers = &self.endpoint.peers;
+        let is_unknown = |key| !self.is_member(key) && peers.speaks(key).is_none();
+        let all_can_follow = || {
+            self.all_speak(LEASE_TAG_VERSION)
+                && peers.all_speak().is_none_or(|it| it >= LEASE_TAG_VERSION)
+                && !self.presence.active().any(|node| is_unknown(node.key))
+        };
+        self.endpoint.speaks() >= LEASE_TAG_VERSION
+            && (self.store.leases().has_tagged() || all_can_follow())
+    }
+
     /// The frame versions of this node and of online members that are below `version`, or unknown.
     fn versions_below(&self, version: u8) -> impl Iterator<Item = Option<u8>> {
         let members = self.raft.iter();
@@ -89,6 +106,14 @@ impl Context {
         self.endpoint.set_broadcast_version(lowest);
         self.may_be_mixed = self.older_build().is_some();
     }
+}
+
+/// Whether a build before frame version 4 would apply these entries differently, without noticing.
+///
+/// A runtime has to make the directory unreadable for such a build before it stores them.
+pub fn misleads_older_builds(entries: &[Entry]) -> bool {
+    let mut versions = entries.iter().map(|entry| payload_version(&entry.payload));
+    versions.any(|version| version >= LEASE_TAG_VERSION)
 }
 
 /// Whether the disk holds data that needs a newer frame version than `newest`.

@@ -115,7 +115,8 @@ impl Server {
                 self.prepare_write(cx, told_revision, &write);
                 let begun = begun.filter(|_| !cx.is_mixed());
                 self.waiting.insert((client, number), requester.origin);
-                let command = command::command(client, number, settled, begun, write);
+                let tag = draw_lease_tag(cx, &write);
+                let command = command::tagged_command(client, number, settled, begun, write, tag);
                 self.propose_write(cx, command, bytes);
             }
             Fits::NotYet => cx.reply(&requester, Answer::Busy),
@@ -292,6 +293,12 @@ impl Server {
         ];
         deadlines.into_iter().flatten().min()
     }
+}
+
+/// Draws the random part of the lease's id, if this write is a grant and all nodes can apply it.
+fn draw_lease_tag(cx: &mut Context, write: &Write) -> Option<u32> {
+    let is_tagged = matches!(write, Write::Grant { .. }) && cx.may_tag_leases();
+    is_tagged.then(|| cx.endpoint.nonces.draw() as u32)
 }
 
 #[cfg(test)]

@@ -400,7 +400,8 @@ impl Server {
         let (number, begun) = (session.next, session.begun);
         let oldest = self.tasks.proposed.keys().next().copied();
         let settled = session.known.then(|| oldest.unwrap_or(number));
-        let command = command::command(client, number, settled, Some(begun), write);
+        let tag = super::draw_lease_tag(cx, &write);
+        let command = command::tagged_command(client, number, settled, Some(begun), write, tag);
         self.propose_write(cx, command, bytes);
         self.tasks.proposed.insert(number, Proposed { term, what });
     }

@@ -943,6 +943,9 @@ fn frames() {
     assert_eq!(seen.len(), VARIANTS, "one frame of each: {seen:?}");
 }
 
+/// The frame version that added pairs, replicas and the entry that raises tokens.
+const THIRD: u8 = 3;
+
 /// What an older build must not take for something else is of version 3; what it may skip is of any.
 #[test]
 fn frames_of_a_pair() {
@@ -965,8 +968,8 @@ fn frames_of_a_pair() {
         ..Handshake::default()
     };
     for (label, version, body) in [
-        ("pairing", VERSION, pairing),
-        ("take-over", VERSION, take_over),
+        ("pairing", THIRD, pairing),
+        ("take-over", THIRD, take_over),
         (
             "status-of-a-pair",
             OLDEST,
@@ -975,7 +978,7 @@ fn frames_of_a_pair() {
         ("handshake-of-a-pair", OLDEST, Body::Handshake(handshake)),
     ] {
         assert_eq!(body.version(), version, "{label}");
-        assert_pinned(VERSION, version, label, &body);
+        assert_pinned(THIRD, version, label, &body);
     }
 }
 
@@ -999,7 +1002,7 @@ fn frames_of_replicas() {
         Body::BackingReply(reply),
         Body::BackingRelease(sent_at),
     ] {
-        assert_pinned(VERSION, VERSION, &variant(&body), &body);
+        assert_pinned(THIRD, THIRD, &variant(&body), &body);
     }
 }
 
@@ -1017,7 +1020,7 @@ fn a_duplicate_with_a_rank() {
         rank: Some(rank),
     });
     assert_eq!(body.version(), USUAL);
-    assert_pinned(VERSION, USUAL, "twin-with-rank", &body);
+    assert_pinned(THIRD, USUAL, "twin-with-rank", &body);
 }
 
 /// Both are added fields, which any version may skip.
@@ -1040,7 +1043,7 @@ fn frames_about_direct_paths() {
         ("status-with-direct-paths", status),
     ] {
         assert_eq!(body.version(), OLDEST, "{label}");
-        assert_pinned(VERSION, OLDEST, label, &body);
+        assert_pinned(THIRD, OLDEST, label, &body);
     }
 }
 
@@ -1072,7 +1075,7 @@ fn a_status_with_a_report() {
         None,
     );
     assert_eq!(body.version(), OLDEST);
-    assert_pinned(VERSION, OLDEST, "status-with-report", &body);
+    assert_pinned(THIRD, OLDEST, "status-with-report", &body);
 }
 
 /// Version 3 has one more entry. A report may be skipped, so a hello with one is of any version.
@@ -1090,8 +1093,8 @@ fn frames_about_other_clusters() {
         body: raft::message::Body::Fetched(fetched),
     };
     let raise = Body::Consensus(message, None);
-    assert_eq!(raise.version(), VERSION);
-    assert_pinned(VERSION, VERSION, "raise-tokens", &raise);
+    assert_eq!(raise.version(), THIRD);
+    assert_pinned(THIRD, THIRD, "raise-tokens", &raise);
 
     let mut body = hello(Holds::Nothing);
     if let Body::Hello(hello) = &mut body {
@@ -1127,7 +1130,18 @@ fn frames_about_other_clusters() {
         }));
     }
     assert_eq!(body.version(), OLDEST);
-    assert_pinned(VERSION, OLDEST, "hello-report", &body);
+    assert_pinned(THIRD, OLDEST, "hello-report", &body);
+}
+
+/// Older releases would skip the tag and grant another id, so it raises the version.
+#[test]
+fn a_grant_with_a_tag() {
+    let (number, grant) = (RequestNumber(1), Write::Grant { ttl_ms: 5_000 });
+    let command =
+        command::tagged_command(ClientId(2), number, None, None, grant, Some(0x0012_3456));
+    let body = append(vec![Payload::Command(command)]);
+    assert_eq!(body.version(), 4);
+    assert_pinned(4, 4, "append-tagged-grant", &body);
 }
 
 /// Older releases skip a checksum, so it raises no version.
@@ -1147,7 +1161,7 @@ fn frames_with_checksums() {
             other => panic!("{other:?}"),
         }
         assert_eq!(body.version(), version);
-        assert_pinned(VERSION, version, &format!("{label}-checksum"), body);
+        assert_pinned(THIRD, version, &format!("{label}-checksum"), body);
     }
 }
 

@@ -61,7 +61,7 @@ fn garbage_is_refused() {
             (b"\x01", FrameError::Truncated),
             (b"{\"v\":1}", FrameError::Version(b'{', VERSION)),
             (b"7:a:0", FrameError::Version(b'7', VERSION)),
-            (&[4; 100], FrameError::Version(4, VERSION)),
+            (&[5; 100], FrameError::Version(5, VERSION)),
             (&[1; 100], FrameError::ForeignCluster),
             (&[0; 100], FrameError::Version(0, VERSION)),
             (&[1; MAX_FRAME + 1], FrameError::Oversize),

@@ -24,6 +24,7 @@ mod hostile;
 mod hung_disk;
 mod idle;
 mod intact;
+mod lease_ids;
 mod lease_source;
 mod leases;
 mod leaving;

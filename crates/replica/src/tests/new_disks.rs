@@ -16,6 +16,10 @@ fn newcomer_first(names: &[&str], has_keys: bool, newcomer: &str) -> Plant {
     if has_keys {
         plant.put(names[0], "door");
     }
+    boot_only_newcomer(plant, newcomer)
+}
+
+fn boot_only_newcomer(mut plant: Plant, newcomer: &str) -> Plant {
     plant.cut_power();
     plant.boot_empty(newcomer);
     plant.run(3 * SECOND);
@@ -252,7 +256,9 @@ fn one_new_disk_of_three_waits_for_the_other_voters() {
 /// A member that could not apply the floor would have other revisions than the rest.
 #[test]
 fn tokens_are_not_raised_beside_a_member_of_an_older_build() {
-    let mut plant = newcomer_first(&["a", "b", "c"], true, "a");
+    let mut plant = Plant::open_to(2, &["a", "b", "c"]);
+    plant.put("a", "door");
+    let mut plant = boot_only_newcomer(plant, "a");
     let mut older = plant.disk("c");
     older.config.frame_version = 2;
     plant.boot_from(older);

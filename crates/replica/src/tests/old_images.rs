@@ -14,7 +14,10 @@ const UNCHAINED: u8 = 2;
 
 /// The founder's image from when it was alone, and the machines `others` that joined after it.
 fn grown(others: &[&str], image_has_keys: bool, restarts: u32) -> (Plant, Disk) {
-    let mut plant = Plant::of(&["a"]);
+    grow(Plant::of(&["a"]), others, image_has_keys, restarts)
+}
+
+fn grow(mut plant: Plant, others: &[&str], image_has_keys: bool, restarts: u32) -> (Plant, Disk) {
     if image_has_keys {
         plant.put("a", "old");
     }
@@ -205,7 +208,7 @@ fn a_pair_keeps_the_one_key_that_was_written_after_the_image() {
 #[test]
 fn no_entry_of_an_old_image_is_taken_before_it_has_answered() {
     for version in sample(1, [VERSION, UNCHAINED]) {
-        let (mut plant, mut image) = grown(&["b"], false, 1);
+        let (mut plant, mut image) = grow(Plant::open_to(version, &["a"]), &["b"], false, 1);
         image.config.frame_version = version;
         let kept = plant.disk("b").durable.entries;
         plant.cut_power();
@@ -234,7 +237,7 @@ fn no_entry_of_an_old_image_is_taken_before_it_has_answered() {
 /// The image of `a` helps to elect two leaders of one term. `c` keeps entries of the first, not known to be committed,
 /// and the second has written so many others. Then `c` starts with this frame version.
 fn with_two_leaders_in_a_term(writes: usize, version: u8) -> Plant {
-    let mut plant = Plant::of(&["a", "b", "c"]);
+    let mut plant = Plant::open_to(version, &["a", "b", "c"]);
     plant.put("a", "common");
     plant.cut_power();
     let image = plant.disk("a");

@@ -239,7 +239,11 @@ fn the_lease_is_short_while_an_older_release_is_online() {
     let mut fleet = settled(
         |config| {
             elect(config);
-            config.frame_version = VERSION - u8::from(config.name.as_str() == "z");
+            config.frame_version = if config.name.as_str() == "z" {
+                2
+            } else {
+                VERSION
+            };
         },
         3,
         80,

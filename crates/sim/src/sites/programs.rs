@@ -50,14 +50,9 @@ struct Program {
     asked: Option<(Token, Micros)>,
 }
 
-/// The host stands for the random tag of a session.
-fn entry(host: usize, lease: LeaseId) -> Bytes {
-    Bytes::from(format!("{QUEUE}{lease}-{host}"))
-}
-
 /// Stands in the queue unless it does already, and asks who is first.
-fn campaign(host: usize, lease: LeaseId) -> Operation {
-    let key = entry(host, lease);
+fn campaign(lease: LeaseId) -> Operation {
+    let key = Bytes::from(format!("{QUEUE}{lease}"));
     let first = Action::Get {
         range: KeyRange::Prefix(QUEUE.into()),
         oldest: 1,
@@ -107,7 +102,7 @@ impl World {
             Some((lease, until)) if until - now < TTL * 3 / 4 => Operation::KeepAlive(lease),
             Some(_) if program.runs => return,
             Some(_) if program.is_queued => look(),
-            Some((lease, _)) => campaign(host, lease),
+            Some((lease, _)) => campaign(lease),
         };
         program.asked = Some((Token(self.history.len() as u64), now));
         self.request(host, operation);
@@ -147,13 +142,8 @@ impl World {
                 .lease
                 .is_some_and(|(own, until)| own == lease && self.now < until)
         };
-        match first.filter(|first| is_own(first.lease)) {
-            Some(first) if first.key == entry(host, first.lease) => {
-                self.program_starts(host, first.created);
-            }
-            // Another history has granted the same id. The library then begins a new session.
-            Some(_) => (program.lease, program.is_queued) = (None, false),
-            None => {}
+        if let Some(first) = first.filter(|first| is_own(first.lease)) {
+            self.program_starts(host, first.created);
         }
     }
 

@@ -48,6 +48,8 @@ struct Logged {
     write: Write,
     #[n(2)]
     begun: Option<Index>,
+    #[n(3)]
+    lease_tag: Option<u32>,
 }
 
 /// A client that is remembered.
@@ -228,7 +230,7 @@ impl Model {
                 let before: Vec<LeaseId> = self.leases.keys().copied().collect();
                 let (answer, done) = match &write {
                     Write::Expire(_) | Write::Own(_) => {
-                        (self.write(&write, index, entry.term.0), true)
+                        (self.write(&logged, index, entry.term.0), true)
                     }
                     _ => self.once(
                         command.client,
@@ -287,7 +289,7 @@ impl Model {
         if let Some((_, answer)) = known.answers.iter().find(|(number, _)| *number == request) {
             return (answer.clone(), false);
         }
-        let answer = self.write(&logged.write, index, term);
+        let answer = self.write(logged, index, term);
         if matches!(answer, Answer::Full(_)) {
             self.forget_sessions();
             return (answer, false);
@@ -314,7 +316,8 @@ impl Model {
         }
     }
 
-    fn write(&mut self, write: &Write, index: Index, term: u64) -> Answer {
+    fn write(&mut self, logged: &Logged, index: Index, term: u64) -> Answer {
+        let write = &logged.write;
         let done = match write {
             Write::Put { key, value, lease } => {
                 let put = Action::Put {
@@ -363,8 +366,10 @@ impl Model {
                 })
             }
             Write::Grant { ttl_ms } => {
+                // No run has the 2^28 entries after which a tagged id can repeat.
+                let tagged = |tag| (1 << 52) + (index.0 << 24) + u64::from(tag) % (1 << 24);
                 let (lease, ttl_ms) = (
-                    LeaseId(index.0),
+                    LeaseId(logged.lease_tag.map_or(index.0, tagged)),
                     (*ttl_ms).clamp(*LEASE_TTL_MS.start(), *LEASE_TTL_MS.end()),
                 );
                 self.leases.insert(lease, ttl_ms);

@@ -138,7 +138,7 @@ fn a_newer_format_is_told_from_damage() {
     let (disk, _) = sample();
     for name in disk.list().expect("alive") {
         let mut bytes = disk.read(&name).expect("listed");
-        bytes[8] = 2;
+        bytes[8] = 3;
         let covered = match &name[..4] {
             "iden" => bytes.len(),
             "wal-" => 64,
@@ -153,8 +153,8 @@ fn a_newer_format_is_told_from_damage() {
             matches!(
                 error,
                 OpenError::NewerFormat {
-                    found: 2,
-                    supported: 1,
+                    found: 3,
+                    supported: 1 | 2,
                     ..
                 }
             ),

@@ -164,15 +164,6 @@ impl Place {
             (_, Waits::Yes) => place.read_until_answered(queue).await?,
             (_, Waits::No) => place.read(queue).await?,
         };
-        // Our renewals would keep a dead twin's entry ahead of ours, and our revocation would end a live one's claim.
-        let is_twin = |pair: &KeyValue| {
-            let name = pair.key.strip_prefix(&*place.prefix);
-            pair.created < created && name.is_some_and(|name| session.is_of_twin(name))
-        };
-        if pairs.iter().any(is_twin) {
-            session.abandon();
-            return Err(Error::NoSuchLease);
-        }
         place.follow(&pairs);
         let before = pairs.into_iter().filter(|pair| pair.created < created);
         place.values.extend(before.map(|pair| pair.value));

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 
 use super::Endpoint;
-use crate::channel::frame::{Destination, OLDEST, SEAL_TAG, Sealer, USUAL, VERSION};
+use crate::channel::frame::{Destination, OLDEST, SEAL_TAG, Sealer, USUAL};
 use crate::channel::keys::ClusterId;
 use crate::channel::parts::{self, ANY_PACKET};
 use crate::name::Name;
@@ -12,6 +12,9 @@ use crate::wire::{Body, Handshake, Value, append_to, to_vec};
 
 /// How many bytes of bodies go in one frame where several do.
 pub(super) const TOGETHER: usize = 32 << 10;
+
+/// A node that is kept below this frame version does not say that it knows long leases.
+const LONG_LEASE_VERSION: u8 = 3;
 
 /// How much room for the bodies to come is kept.
 const KEPT_ROOM: usize = 2 * TOGETHER;
@@ -255,7 +258,7 @@ impl Endpoint {
             tiebreaker: self.tiebreaker,
             addresses: self.addresses.clone(),
             neighbours: self.neighbours.clone(),
-            knows_long_lease: self.newest == VERSION,
+            knows_long_lease: self.newest >= LONG_LEASE_VERSION,
         })
     }
 

@@ -326,7 +326,7 @@ impl Store {
                 if logged.write.ends_watches() {
                     self.history.forget(self.revision);
                 }
-                self.write(logged.write, term);
+                self.write(logged.write, None, term);
                 return None;
             }
             Ok(logged) => self.apply_once(*client, *request, logged, term),
@@ -352,6 +352,7 @@ impl Store {
             settled,
             write,
             begun,
+            lease_tag,
         } = logged;
         let from = Introduction {
             client,
@@ -362,7 +363,7 @@ impl Store {
         if let Some(answer) = self.sessions.admit(from, self.applied) {
             return answer;
         }
-        let answer = self.write(write, term);
+        let answer = self.write(write, lease_tag, term);
         // A write that found no room may be done when it is asked for again.
         if !matches!(answer, Answer::Full(_)) {
             self.sessions.remember(client, request, answer.clone());
@@ -372,7 +373,7 @@ impl Store {
         answer
     }
 
-    fn write(&mut self, write: Write, term: Term) -> Answer {
+    fn write(&mut self, write: Write, lease_tag: Option<u32>, term: Term) -> Answer {
         let done = match write {
             Write::Put { key, value, lease } => self.put(key, value, lease),
             Write::Delete { key } => Ok(self.delete(key)),
@@ -390,7 +391,7 @@ impl Store {
                 }
             }
             Write::Transaction(transaction) => self.transact(&transaction, term),
-            Write::Grant { ttl_ms } => self.grant(ttl_ms),
+            Write::Grant { ttl_ms } => self.grant(lease_tag, ttl_ms),
             Write::Revoke(lease) => self.revoke(lease),
             Write::Expire(leases) => {
                 self.end_leases(&leases);
@@ -502,10 +503,10 @@ impl Store {
         Ok(results)
     }
 
-    fn grant(&mut self, ttl_ms: u64) -> Result<Answer, Failed> {
+    fn grant(&mut self, tag: Option<u32>, ttl_ms: u64) -> Result<Answer, Failed> {
         let bounds = LEASE_TTL_MS;
         let ttl_ms = ttl_ms.clamp(*bounds.start(), *bounds.end());
-        let lease = self.leases.grant(self.applied, ttl_ms);
+        let lease = self.leases.grant(self.applied, tag, ttl_ms);
         let lease = lease.ok_or(Failed::Full(MAX_LEASES as u64))?;
         let grant = self.grant_of(lease);
         Ok(grant.map_or(Answer::NoSuchLease, Answer::Granted))

@@ -288,26 +288,23 @@ async fn a_client_has_more_waiters_than_ranges_and_each_gets_its_turn() {
 }
 
 #[tokio::test]
-async fn a_second_session_with_the_same_lease_id_leaves_the_claim_to_the_first() {
+async fn an_entry_of_release_0_6_keeps_its_place() {
     let (node, _broker, _dir) = lone_node().await;
     let kv = node.kv();
-    let first = Session::begin(&kv, PATIENCE).await.expect("a session");
-    let held = first.lock("press").await.expect("the lock");
+    let older = kv.grant(PATIENCE).await.expect("a lease").lease();
+    // That release put a random tag into the upper 24 bits of an entry's number.
+    let number = 0x00AB_CDEF_u64 << 40;
+    let key = format!(
+        "{}press/{:016x}-{number}",
+        replica::Queue::Lock.root(),
+        older.0
+    );
+    let put = Action::put_with(key, "1", Some(older));
+    kv.act([], [put]).await.expect("an entry");
 
-    let name = first.next_entry();
-    let (_, number) = name.split_once('-').expect("LEASE-NUMBER");
-    assert!(number.parse::<u64>().is_ok(), "{name}");
-
-    let until = first.until().expect("alive");
-    let twin = Session::of_lease(kv.clone(), first.lease(), PATIENCE, until, 3).expect("a twin");
-    let refused = soon(twin.lock("press")).await;
-    assert!(matches!(refused, Err(Error::NoSuchLease)), "{refused:?}");
-    assert!(!twin.is_alive());
-    twin.end().await.expect("ended");
-    drop(twin);
-
-    held.fence().write([]).await.expect("still held");
-    let next = Session::begin(&kv, PATIENCE).await.expect("a session");
-    drop(held);
-    soon(next.lock("press")).await.expect("no entry is left");
+    let session = Session::begin(&kv, PATIENCE).await.expect("a session");
+    let tried = session.try_lock("press").await.expect("an answer");
+    assert!(tried.is_none());
+    kv.revoke(older).await.expect("revoked");
+    soon(session.lock("press")).await.expect("the lock");
 }
