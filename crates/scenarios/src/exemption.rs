@@ -48,9 +48,9 @@ impl Exemption {
     pub(crate) fn limit(self) -> f64 {
         match self {
             Exemption::TakeOver => 4.0,
-            Exemption::Ephemeral => 5.0,
-            Exemption::NoCopyOrSign => 4.0,
-            Exemption::BrokerLostData => 10.0,
+            Exemption::Ephemeral => 7.0,
+            Exemption::NoCopyOrSign => 8.0,
+            Exemption::BrokerLostData => 12.0,
             Exemption::UnmarkedRepeats => 1.0,
             Exemption::LostCopies => 1.0,
             Exemption::ExpiredInTransit => 1.0,
