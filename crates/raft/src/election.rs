@@ -58,6 +58,8 @@ pub(crate) struct Election {
     pub(crate) failed: u32,
     /// The newest request refused only because the leader seemed alive.
     held: Option<Held>,
+    /// The lowest term in which this node campaigns.
+    pub(crate) least_term: Term,
 }
 
 #[derive(Debug)]
@@ -371,7 +373,7 @@ impl Raft {
     }
 
     pub(crate) fn campaign(&mut self, transfer: bool, released: Option<LeaseEpoch>) {
-        let term = self.term().next();
+        let term = self.term().next().max(self.election.least_term);
         self.enter_term(HardState {
             term,
             voted_for: Some(self.me),

@@ -345,6 +345,11 @@ impl Raft {
         self.quorum_patience = patience;
     }
 
+    /// From now on a campaign skips the terms below this one. Pre-votes do not, so it disturbs no leader.
+    pub fn set_least_term(&mut self, term: Term) {
+        self.election.least_term = term;
+    }
+
     /// Changes [`Options::heartbeat_interval`], from the next heartbeat on.
     pub fn set_heartbeat_interval(&mut self, interval: Duration) {
         self.options.heartbeat_interval = interval;

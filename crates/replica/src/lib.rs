@@ -94,7 +94,8 @@ pub use protocol::state::restore::{FoundError, Founder, Founding, Survivor};
 pub use protocol::state::sessions::{MAX_SESSIONS, MAX_SESSIONS_BYTES};
 pub use protocol::state::snapshot_file::{Download, SavedError, SavedSnapshot};
 pub use protocol::state::store::Store;
-pub use protocol::state::tokens::{INDEX_RAISE, LEAST_TERM_RAISE, TERM_RAISE, WallClock};
+pub use protocol::state::token_clock::WallClock;
+pub use protocol::state::tokens::{INDEX_RAISE, TERM_RAISE};
 pub use protocol::state::{
     Action, ActionResult, Comparison, Condition, Cursor, KeyEvent, KeyRange, KeyValue,
     LEASE_TTL_MS, LeaseGrant, LeaseId, LeaseStatus, MAX_ACTIONS, MAX_ANSWER_BYTES, MAX_DELETED,

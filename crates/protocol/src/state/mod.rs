@@ -17,7 +17,7 @@ pub mod restore;
 pub mod sessions;
 pub mod snapshot_file;
 pub mod store;
-mod token_clock;
+pub mod token_clock;
 pub mod tokens;
 mod user_keys;
 

@@ -18,7 +18,8 @@ use crate::channel::keys::ClusterId;
 use crate::name::Name;
 use crate::state::snapshot_file::SavedSnapshot;
 use crate::state::store::Store;
-use crate::state::tokens::{INDEX_RAISE, TERM_RAISE, WallClock, can_be_raised};
+use crate::state::token_clock::WallClock;
+use crate::state::tokens::{TERM_RAISE, can_be_raised};
 use crate::wire::{Formation, Holds, Origin, SavedMeta, from_slice, to_vec};
 
 /// The node that is to be the new cluster's only voter.
@@ -111,8 +112,12 @@ fn found(
             nonce,
         }),
     };
-    let store = store.raised(INDEX_RAISE);
-    let term = Term(store.term_at(term, clock).0 + TERM_RAISE);
+    let store = store.raised(clock);
+    let by_clock = clock.and_then(|clock| clock.highest_term(term));
+    let term = by_clock.map_or(
+        Term(store.term_since_tie(term, clock).0 + TERM_RAISE),
+        Term::next,
+    );
     let index = store.applied();
     let snapshot = Snapshot {
         meta: SnapshotMeta {
@@ -271,6 +276,7 @@ mod tests {
     use raft::{ClientId, Command, Entry, RequestNumber, Settings};
 
     use super::*;
+    use crate::state::tokens::INDEX_RAISE;
     use crate::wire::Write;
     use crate::wire::command::command;
 

@@ -1,29 +1,26 @@
 //! Keeping fencing tokens above those that another cluster or history has given out.
 //!
-//! A claim's token is a revision, and a leader's token comes from its term. Both jump ahead on these occasions:
+//! A claim's token is a revision, and a leader's token comes from its term. Both follow the wall clock, because that is
+//! all which a new cluster, a restored disk and a node that takes over have in common (`token_clock.rs`).
 //!
 //! | occasion | revisions | terms |
 //! |---|---|---|
-//! | two clusters meet | [`MARGIN`] above the other's highest token | above the other's |
-//! | the broker tells of higher ones | the margin above them | above them |
-//! | a cluster is founded in the place of another | as in the rows above and below | above all known ones, and the seconds since 2025 |
+//! | a node campaigns, and may have missed a leader | | to the clock's term |
 //! | a term has its first claim | to the clock's token | |
-//! | a node of a pair takes over | [`INDEX_RAISE`] above all these | by [`TERM_RAISE`] and the seconds that have passed |
-//! | a cluster is restored or recovered | by [`INDEX_RAISE`], and so does the clock's token | likewise |
+//! | two clusters meet, or the broker tells of higher ones | [`MARGIN`] above them | above them |
+//! | a node takes over, or a cluster is restored | to the clock's token | to the clock's term |
+//! | the same, with a clock that is not set or is behind | by [`INDEX_RAISE`] | by [`TERM_RAISE`] |
 //!
-//! The *clock's token* grows by one in each millisecond. A copy of a state therefore finds a higher one than its original
-//! has given out, unless that has made more than a thousand writes a second, or has jumped since the copy was made.
+//! With right clocks, neither gets more than a few seconds ahead of the time of day.
 //!
 //! A token has no epoch, because clusters that cannot hear each other would choose the same one.
-
-use std::ops::Range;
-use std::time::Duration;
 
 use bytes::Bytes;
 use raft::{Index, Term};
 
 use crate::state::Action;
 use crate::state::reserved::{TOKEN_CLOCK, TOKEN_FLOOR};
+use crate::state::token_clock::WallClock;
 use crate::wire::Write;
 
 /// How far the revision is raised beyond the floor: the node that reported the token may have missed later ones.
@@ -35,14 +32,15 @@ const FORK_MARK: &str = "+";
 /// The highest floor. Above it, tokens would soon not fit a number of JavaScript.
 pub(crate) const MAX_TOKEN_FLOOR: u64 = 1 << 52;
 
-/// How far a restored cluster's first term lies above the source's. A former cluster that holds an
-/// election a second reaches it after twelve days.
+/// How far a take-over or a restore raises the term without a clock. A former cluster that holds an election a second
+/// reaches it after twelve days.
 pub const TERM_RAISE: u64 = 1 << 20;
 
 /// How far a take-over raises the term once half of all terms are used up. The other half lasts for 260,000 more.
-pub const LEAST_TERM_RAISE: u64 = 1 << 12;
+const LEAST_TERM_RAISE: u64 = 1 << 12;
 
-/// How far a restored cluster's index and revision lie above the source's. A thousand writes a second take fifty days.
+/// How far a restore raises the index, and how far it and a take-over raise the revision without a clock. A thousand
+/// writes a second take fifty days.
 pub const INDEX_RAISE: u64 = 1 << 32;
 
 /// A node takes no term that is 2^32 ahead of its own, and a node that joins begins at zero.
@@ -54,22 +52,7 @@ pub(super) const MAX_INDEX: u64 = 1 << 61;
 /// No clock and no broker raises a token further, so that a wrong one leaves room for take-overs and restores.
 pub(super) const MAX_TOLD_TOKEN: u64 = MAX_TOKEN_FLOOR / 2;
 
-/// The Unix times that a clock which is set may show, in milliseconds: from 2025 to 2248.
-pub(super) const SET_CLOCKS: Range<u64> = 1_735_689_600_000..1 << 43;
-
-/// The time on a wall clock that is set, in Unix milliseconds.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct WallClock(pub(super) u64);
-
-impl WallClock {
-    /// `None` for a time since the Unix epoch that only a clock which is not set can show.
-    pub fn of(shown: Duration) -> Option<WallClock> {
-        let ms = u64::try_from(shown.as_millis()).ok();
-        ms.filter(|ms| SET_CLOCKS.contains(ms)).map(WallClock)
-    }
-}
-
-/// The term above which a node takes over, if its peer may have reached `term`.
+/// The term above which a node without a clock takes over, if its peer may have reached `term`.
 pub fn term_after_take_over(term: Term) -> Term {
     match term.0 < MAX_TERM / 2 {
         true => Term(term.0 + TERM_RAISE),
@@ -116,11 +99,11 @@ impl Floors {
         }
     }
 
-    /// Skips the tokens that an unreachable node may have given out after `highest`, and returns the new floor. One node
-    /// of a pair takes odd floors and the other even ones, so that two take-overs never rank alike.
+    /// Skips the tokens up to `highest`, which an unreachable node may have given out, and returns the new floor. One
+    /// node of a pair takes odd floors and the other even ones, so that two take-overs never rank alike.
     pub fn skip_tokens(&mut self, highest: u64, is_odd: bool) -> u64 {
         self.is_of_fork = true;
-        let floor = (self.token.max(highest) + INDEX_RAISE).next_multiple_of(2);
+        let floor = (self.token.max(highest) + 1).next_multiple_of(2);
         self.token = (floor + u64::from(is_odd)).min(MAX_TOKEN_FLOOR);
         self.token
     }
@@ -167,7 +150,7 @@ impl Write {
     pub fn skip_revisions(revision: u64, floor: u64, clock: Option<WallClock>) -> [Write; 2] {
         let put = |key, number: u64| Action::put(Bytes::from_static(key), number.to_string());
         let mut after = vec![put(TOKEN_FLOOR, floor)];
-        after.extend(clock.map(|WallClock(now)| put(TOKEN_CLOCK, now)));
+        after.extend(clock.map(|clock| put(TOKEN_CLOCK, clock.unix_ms)));
         let raise = Write::raise_tokens(revision.saturating_sub(MARGIN));
         [raise, Write::Own(after)]
     }
@@ -197,7 +180,7 @@ mod tests {
         let (mut floors, mut term) = (Floors::default(), Term(2));
         for _ in 0..250_000 {
             let before = floors.token;
-            assert!(floors.skip_tokens(before + MARGIN, true) > before);
+            assert!(floors.skip_tokens(before + MARGIN + INDEX_RAISE, true) > before);
             term = term_after_take_over(term);
         }
         assert!(can_be_raised(term, Index(0)), "{term}");

@@ -125,6 +125,9 @@ pub struct Report {
     /// From a node of `elect` that follows no leader: whether it may work without listening for other clusters first.
     #[n(21)]
     pub may_work: Option<bool>,
+    /// The sender's cluster has had only one leader, which its term does not show.
+    #[cbor(n(22), with = "raft::codec::unless_default", has_nil)]
+    pub has_first_leader: bool,
 }
 
 /// The part of a report by which a node with `--take-over-after` learns that its peer has not taken over.

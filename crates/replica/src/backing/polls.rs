@@ -8,7 +8,6 @@
 use std::time::Duration;
 
 use protocol::channel::keys::Incarnation;
-use protocol::state::store::Store;
 use protocol::wire::{Answer, BackingPoll, BackingReply, Body, Operation};
 use raft::{Lease, Raft, Settings, Term, Time};
 
@@ -161,7 +160,7 @@ impl Backing {
             self.majority_at = cx.now;
         }
         let has_returned = has_majority && cx.leads() && std::mem::take(&mut self.was_apart);
-        has_returned.then(|| Store::default().term_at(Term(0), cx.wall_clock()))
+        Some(cx.wall_clock().filter(|_| has_returned)?.term())
     }
 
     /// Marks the members that do not answer for a presence check, since their wills may never arrive.

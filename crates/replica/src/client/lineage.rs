@@ -1,14 +1,14 @@
 //! Notices that the state which a client knew has been replaced, so that its revisions and leases are void.
 //!
-//! After a take-over, the leader's term has jumped. After a restore, or when a cluster without keys was replaced, the
-//! topic `leader` names another cluster. Anyone may write that topic, so it only makes the client ask the nodes.
+//! After a restore, or when a cluster without keys was replaced, the topic `leader` names another cluster. Anyone may
+//! write that topic, so it only makes the client ask the nodes. A take-over keeps the cluster: there the nodes end the
+//! watches, and know no lease of the other history.
 //!
 //! A client of a cluster with keys follows only a restored or recovered one. Otherwise it keeps waiting for its own.
 
 use protocol::channel::keys::ClusterId;
 use protocol::leader_record::LeaderRecord;
 use protocol::state::Watched;
-use protocol::state::tokens::LEAST_TERM_RAISE;
 use protocol::wire::{Ancestry, Formation, Hello};
 use raft::ClientId;
 
@@ -21,26 +21,16 @@ pub(super) struct Lineage {
     hint: Option<LeaderRecord>,
     /// The client's cluster was last known to store no keys.
     is_replaceable: bool,
-    /// The highest term in which a node has named a leader.
-    term: Option<u64>,
-}
-
-impl Lineage {
-    fn is_take_over(&self, term: u64) -> bool {
-        self.term
-            .is_some_and(|known| term.saturating_sub(known) >= LEAST_TERM_RAISE)
-    }
 }
 
 impl Client {
     pub(super) fn note_hint(&mut self, hint: LeaderRecord) {
-        let term = hint.term.map(|term| term.0);
         if let Some(last) = self.lineage.hint.replace(hint)
             && self.cluster_id().and_then(|id| last.is_of(id)) == Some(true)
         {
             self.lineage.is_replaceable = !last.has_keys();
         }
-        if self.seeks_other_cluster() || term.is_some_and(|term| self.lineage.is_take_over(term)) {
+        if self.seeks_other_cluster() {
             (self.asks_status, self.ask_at) = (true, self.now);
         }
     }
@@ -76,15 +66,7 @@ impl Client {
         }
         self.requests = Requests::new(ClientId(self.endpoint.nonces.draw()));
         self.endpoint.join(formation);
-        (self.leader, self.led_term, self.lineage.term) = (None, None, None);
-    }
-
-    /// A node has named the leader of this term.
-    pub(super) fn note_led_term(&mut self, term: u64) {
-        if self.lineage.is_take_over(term) {
-            self.begin_new_history();
-        }
-        self.lineage.term = self.lineage.term.max(Some(term));
+        (self.leader, self.led_term) = (None, None);
     }
 
     fn begin_new_history(&mut self) {

@@ -160,7 +160,7 @@ pub enum ClientEffect {
 /// Something worth telling.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ClientEvent {
-    /// The state was replaced by a take-over or by another cluster, so earlier revisions and leases are void.
+    /// Another cluster has replaced the client's, so earlier revisions and leases are void.
     NewHistory,
     /// A node said how it is.
     Status(NodeStatus),
@@ -561,7 +561,6 @@ impl Client {
             self.requests.learn(Index(status.commit_index));
         }
         if let Some(leader) = status.leader.as_deref().and_then(name) {
-            self.note_led_term(status.term);
             self.turn_to(Some(leader));
         }
         if status.node == from.as_str() {

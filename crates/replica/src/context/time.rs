@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use protocol::state::tokens::WallClock;
+use protocol::state::token_clock::WallClock;
 use raft::{Raft, Time};
 
 use crate::context::Context;

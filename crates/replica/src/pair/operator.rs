@@ -1,6 +1,6 @@
 //! A pair in which no tiebreaker can decide, so that an operator may let one node go on.
 //!
-//! The other node may have gone on alone before. So terms and fencing tokens skip far ahead, and if the two histories
+//! The other node may have gone on alone before. So terms and fencing tokens skip ahead, and if the two histories
 //! meet, the one with the higher floor of tokens is the one that goes on (`split_brain/rank.rs`).
 
 use protocol::wire::TakeOver;

@@ -105,6 +105,7 @@ impl Replica {
         if let Some(agreed) = agreed.filter(|it| it.lease_source() == LeaseSource::Failover) {
             self.await_longer_lease(agreed.settings.lease());
         }
+        self.follow_clock();
         self.disk.schedule_snapshot(&self.cx, saved);
         self.steering.on_started(&self.cx);
         self.cx.outdated.rank = true;

@@ -259,6 +259,7 @@ impl Replica {
         if self.cx.is_led() {
             self.cx.lobby.evidence.on_leader();
         }
+        self.follow_clock();
         self.with_split_brain(|split, node, nonces| {
             split.take_stance(node, nonces);
             split.rise_above_others(node);

@@ -180,6 +180,14 @@ impl Replica {
         pair.map(Pair::skipped_tokens).or(without_pair)
     }
 
+    /// Makes this node's next campaign take its term from the clock, if it may have missed a leader.
+    pub(super) fn follow_clock(&mut self) {
+        let term = self.with_split_brain(|split, node, _| split.follow_clock(node));
+        if let Some(raft) = &mut self.cx.raft {
+            raft.set_least_term(term);
+        }
+    }
+
     pub(super) fn yields(&self) -> bool {
         self.split_brain.yields(&self.situation())
     }

@@ -3,7 +3,6 @@
 use bytes::Bytes;
 use protocol::channel::endpoint::Publish;
 use protocol::name::Name;
-use protocol::state::store::Store;
 use protocol::wire::{Body, TakeOver, Write};
 use raft::LogPosition;
 
@@ -63,10 +62,10 @@ impl Replica {
             if let Some(Trouble::NoQuorum { missing, .. }) = &outage
                 && !self.situation().is_free_of_keys()
             {
-                return self.take_over(PairEvent::GoesAlone {
+                return self.take_over(Event::Pair(PairEvent::GoesAlone {
                     peer: missing.join(", "),
                     by: None,
-                });
+                }));
             }
         }
         self.with_pair(|pair, node, _| pair.on_order(node, order, outage.as_ref()));
@@ -151,28 +150,19 @@ impl Replica {
             self.cx.event(Event::HoldersEnded { keeps_keys: false });
             return self.order_take_over();
         }
-        // A term ahead of the clock would let fencing tokens fall when all nodes are replaced and the broker has forgotten it.
-        let known = self.split_brain.highest_known(&self.situation()).term;
-        let terms = Store::default().term_at(known, self.cx.wall_clock());
-        self.take_over_above(terms, Event::HoldersEnded { keeps_keys: true });
+        self.take_over(Event::HoldersEnded { keeps_keys: true });
     }
 
     /// Takes over from a peer that is back without its data, unless this node is unable to work.
     pub(super) fn outlast(&mut self, peer: &Name, loss: Loss) {
         if !self.steering.is_leaving() && !self.disk.is_hung() && !self.is_fencing() {
             let peer = peer.to_string();
-            self.take_over(PairEvent::Outlasts { peer, loss });
+            self.take_over(Event::Pair(PairEvent::Outlasts { peer, loss }));
         }
     }
 
-    /// Continues as the only voter, with terms and tokens far ahead, and reports that as `event`.
-    pub(super) fn take_over(&mut self, event: PairEvent) {
-        let terms = self.split_brain.take_over_term(&self.situation());
-        self.take_over_above(terms, Event::Pair(event));
-    }
-
-    /// Continues as the only voter, in a term above `terms`.
-    pub(super) fn take_over_above(&mut self, terms: raft::Term, event: Event) {
+    /// Continues as the only voter, above all terms and tokens that the others can have reached, and reports `event`.
+    pub(super) fn take_over(&mut self, event: Event) {
         let floor = self.with_split_brain(|split, node, _| split.on_take_over(node));
         self.skipped_tokens = floor;
         self.with_pair(|pair, node, _| pair.on_take_over(node, floor));
@@ -181,7 +171,7 @@ impl Replica {
         // The floor ranks this history above the other, so no crash may separate it from the take-over.
         let can_raise = self.cx.all_that_answered_speak(Write::RAISE_VERSION);
         let input = raft::Input::TakeOver {
-            above: terms,
+            above: self.split_brain.take_over_term(&self.situation()),
             name: is_survivor.then(|| self.cx.endpoint.name.to_string()),
             command: can_raise.then(|| self.cx.own_command(Write::raise_tokens_after_fork(floor))),
         };

@@ -6,9 +6,8 @@
 
 use std::time::Duration;
 
-use protocol::state::reserved::TOKEN_FLOOR;
 use protocol::state::tokens::MARGIN;
-use protocol::wire::{Ancestry, Write};
+use protocol::wire::Write;
 use raft::{Index, Raft, Term, Time};
 
 use crate::context::Context;
@@ -59,7 +58,7 @@ impl Server {
             return;
         }
         self.tokens.clock_checked_in = term;
-        let clock = cx.wall_clock().filter(|_| may_follow_clock(cx));
+        let clock = cx.wall_clock();
         let by_clock = clock.and_then(|clock| cx.store.token_at(clock));
         let target = match by_clock.map(|token| token.max(revision)) {
             Some(token) if token >= told_revision => token,
@@ -89,16 +88,6 @@ impl Server {
         self.tokens.announce_at = cx.now + ANNOUNCE_GAP;
         Some(cx.store.revision())
     }
-}
-
-/// The first two releases cannot apply a skip, so a cluster that they may have created does not follow the clock.
-fn may_follow_clock(cx: &Context) -> bool {
-    let is_new = cx.lobby.formation().is_some_and(|formation| {
-        let is_founder = formation.voters.contains_key(&cx.endpoint.key);
-        let is_restored = matches!(formation.ancestry(), Ancestry::Restored(_));
-        is_restored || (is_founder && cx.consensus.started_empty)
-    });
-    is_new || cx.has_tiebreaker() || cx.store.pair(TOKEN_FLOOR).is_some()
 }
 
 /// The index that the newest proposal of this step is going to have.

@@ -189,8 +189,20 @@ impl Contact {
     }
 
     /// When the lease of any leader that this node has not heard is over.
-    fn listens_until(&self, node: &Situation<'_>) -> Option<Time> {
+    pub(super) fn listens_until(&self, node: &Situation<'_>) -> Option<Time> {
         Some(self.session.quiet_since? + self.listening_time(node))
+    }
+
+    /// Whether this node is waiting for the right to lead, and has had a sign of the broker since it began.
+    pub(super) fn is_listening(&self, node: &Situation<'_>) -> bool {
+        self.confirmed.is_none()
+            && self.session.heard_until >= self.session.quiet_since
+            && Some(node.now) < self.listens_until(node)
+    }
+
+    /// The newest confirmed heartbeat, while this node has the right to lead.
+    pub(super) fn confirmed_at(&self) -> Option<Time> {
+        self.confirmed
     }
 
     fn lease(&self, node: &Situation<'_>) -> Duration {

@@ -232,6 +232,7 @@ impl SplitBrain {
             active_members: self.active_members(node),
             // Without a leader it is about to have its next one.
             term: Term(node.term().0 + u64::from(!node.is_led)),
+            has_first_leader: node.has_first_leader(),
             founder: ours.founder(),
             leader: node.raft.and_then(Raft::leader),
         }

@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use protocol::channel::keys::Nonces;
 use protocol::name::Name;
-use protocol::state::tokens::{Floors, Told, term_after_take_over};
+use protocol::state::tokens::{Floors, INDEX_RAISE, Told};
 use protocol::wire::{Answer, Report, Write};
 use raft::{Index, NodeKey, Raft, Term, Time};
 
@@ -88,16 +88,17 @@ impl SplitBrain {
         split.map(|(name, ..)| name)
     }
 
-    /// This node takes over. Puts all later tokens far above those that are known, and returns their floor.
+    /// This node takes over. Puts all later tokens above those that the others can have reached, and returns their floor.
     pub(crate) fn on_take_over(&mut self, node: &Situation<'_>) -> u64 {
         self.leave_history();
         // The other history is to learn of the choice at once.
         self.others.on_reconnected(node.now);
-        let by_clock = node
-            .clock
-            .and_then(|clock| node.logged_state().token_at(clock));
         let known = node.highest_token().max(self.told_revision());
-        let highest = known.max(by_clock.unwrap_or(0));
+        let by_clock = node.clock.and_then(|clock| clock.highest_token(known));
+        let highest = by_clock.unwrap_or_else(|| {
+            let since_tie = node.clock.and_then(|it| node.logged_state().token_at(it));
+            known.max(since_tie.unwrap_or(0)) + INDEX_RAISE
+        });
         let mut members = node
             .raft
             .iter()
@@ -106,12 +107,6 @@ impl SplitBrain {
         // The take-over itself logs the floor.
         self.handshake.propose_at = node.now + PROPOSE_AGAIN;
         self.handshake.floors.skip_tokens(highest, is_odd)
-    }
-
-    /// The term above which this node takes over.
-    pub(crate) fn take_over_term(&self, node: &Situation<'_>) -> Term {
-        let by_clock = node.logged_state().term_at(node.term(), node.clock);
-        term_after_take_over(by_clock.max(self.handshake.told.term))
     }
 
     /// The topic `leader` tells that tokens and terms have come so far, or is to tell it.
@@ -140,6 +135,7 @@ impl SplitBrain {
             term: node.term(),
             members: node.member_count(),
             committed: self.committed_mark(node, to),
+            has_first_leader: node.has_first_leader(),
             is_yielding: self.superior().is_some() || self.would_strand_newcomers(node),
             ..Report::default()
         };

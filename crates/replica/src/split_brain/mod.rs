@@ -18,6 +18,7 @@
 //!   time while they cannot hear each other.
 //! - `intact.rs` lets one node of a pair take over when its peer returns with a new disk or an old
 //!   image.
+//! - `terms.rs` keeps a leader's term above those of clusters and histories that it has never met.
 //!
 //! [`SplitBrain`] reads the node's state from a [`Situation`] and returns [`Action`]s, which
 //! `replica/split_brain.rs` carries out. It sends, stores and applies nothing itself.
@@ -34,6 +35,7 @@ mod rejoin;
 mod retire;
 mod situation;
 mod summary;
+mod terms;
 
 use std::time::Duration;
 
@@ -50,6 +52,7 @@ use history::History;
 use others::Others;
 use refound::Refounding;
 use retire::Retirement;
+use terms::Terms;
 
 pub(crate) use situation::Situation;
 pub(crate) use summary::SummaryCache;
@@ -90,6 +93,7 @@ pub(crate) struct SplitBrain {
     ask_peer_at: Time,
     retirement: Retirement,
     refounding: Refounding,
+    terms: Terms,
     /// Only where nodes may found a new cluster.
     contact: Option<Contact>,
     actions: Vec<Action>,

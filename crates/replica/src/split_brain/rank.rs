@@ -6,7 +6,7 @@ use std::cmp::Ordering;
 use protocol::wire::{Formation, Hello, Report};
 use raft::{NodeKey, Term};
 
-/// The term of a cluster's first leader.
+/// The term of a cluster's first leader, unless that has followed the clock.
 const FIRST_TERM: Term = Term(2);
 
 /// The place of our cluster beside another one, and why.
@@ -72,6 +72,7 @@ pub(super) struct Credentials {
     pub(super) members: u32,
     pub(super) active_members: u32,
     pub(super) term: Term,
+    pub(super) has_first_leader: bool,
     pub(super) founder: Option<(String, NodeKey)>,
     pub(super) leader: Option<NodeKey>,
 }
@@ -100,6 +101,7 @@ impl Credentials {
             members: report.members,
             active_members: report.active_members,
             term: report.term,
+            has_first_leader: report.has_first_leader,
             founder: theirs.founder(),
             leader: Some(speaker),
         }
@@ -107,7 +109,7 @@ impl Credentials {
 
     /// Nothing for a cluster that still has its first leader: it has never come back from its disks.
     fn seniority(&self) -> u32 {
-        match self.term > FIRST_TERM {
+        match self.term > FIRST_TERM && !self.has_first_leader {
             true => self.members,
             false => 0,
         }

@@ -15,6 +15,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use protocol::name::Name;
+use protocol::state::token_clock::WallClock;
 use protocol::state::tokens::Told;
 use raft::{NodeKey, Raft, Term, Time};
 
@@ -134,9 +135,10 @@ impl SplitBrain {
     pub(crate) fn founding_term(&self, node: &Situation<'_>) -> Term {
         let is_auto = node.formation.is_some_and(|ours| ours.is_auto());
         let known = match node.mode.is_elect() && is_auto {
-            true => node
-                .store
-                .term_at(self.highest_known(node).term, node.clock),
+            true => {
+                let by_clock = node.clock.map(WallClock::term).unwrap_or_default();
+                self.highest_known(node).term.max(by_clock)
+            }
             false => Term(0),
         };
         known.max(Term(1))

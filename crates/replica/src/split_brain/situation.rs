@@ -6,9 +6,9 @@ use std::time::Duration;
 use protocol::channel::keys::{ClusterId, Incarnation};
 use protocol::name::Name;
 use protocol::state::store::Store;
-use protocol::state::tokens::WallClock;
+use protocol::state::token_clock::WallClock;
 use protocol::wire::{Formation, name};
-use raft::{NodeKey, Raft, Term, Time};
+use raft::{Index, NodeKey, Raft, Term, Time};
 
 use super::summary::{LogSummary, SummaryCache};
 use crate::backing::Census;
@@ -118,6 +118,12 @@ impl Situation<'_> {
     /// `least`, or the time of so many commits if that is longer.
     pub(crate) fn time_limit(&self, least: Duration, commits: u32) -> Duration {
         least.max(commits * self.raft.map_or(self.first_link_time, Raft::commit_time))
+    }
+
+    /// Whether a cluster that is meant to last is still led in the term of its first election.
+    pub(super) fn has_first_leader(&self) -> bool {
+        let first = self.raft.and_then(|raft| raft.position_at(Index(2)));
+        !self.mode.is_elect() && self.is_led && first.is_some_and(|it| it.term == self.term())
     }
 
     pub(super) fn member_count(&self) -> u32 {

@@ -144,21 +144,6 @@ fn wrong_clocks_leave_tokens_exact_and_a_right_one_of_use() {
     );
 }
 
-/// An upgraded cluster without a tiebreaker can still go back to the first two releases.
-#[test]
-fn the_clock_skips_nothing_in_a_cluster_from_before() {
-    for is_from_before in [false, true] {
-        let mut plant = Plant::empty();
-        plant.world.unix_time = (!is_from_before).then_some(TODAY);
-        plant.boot_empty("a");
-        plant.run(5 * SECOND);
-        plant.world.unix_time = Some(TODAY);
-        restart(&mut plant, &["a"]);
-        plant.sole_runner();
-        assert_eq!(plant.starts[1].1 < 100, is_from_before);
-    }
-}
-
 #[test]
 fn a_revision_that_another_client_has_written_is_not_believed() {
     let mut plant = plant(&["a"], None);

@@ -26,7 +26,8 @@ use crate::state::reserved::{TOKEN_CLOCK, TOKEN_FLOOR};
 use crate::state::sessions::{Introduction, Session, Sessions};
 use crate::state::store::draft::{Draft, Failed, SizeChange};
 use crate::state::store::encoding::Encoding;
-use crate::state::tokens::MAX_TOKEN_FLOOR;
+use crate::state::token_clock::WallClock;
+use crate::state::tokens::{INDEX_RAISE, MARGIN, MAX_TOKEN_FLOOR};
 use crate::state::{
     Action, ActionResult, Condition, Cursor, FILES, KeyEvent, KeyRange, LEASE_TTL_MS, LeaseGrant,
     LeaseId, MAX_ANSWER_BYTES, NODES, RESERVED, RangeReading, RangeRequest, Transacted,
@@ -600,18 +601,21 @@ impl Store {
         }
     }
 
-    /// This state as if `by` more entries, and as many changes, had come before: index and
-    /// revision of a cluster whose numbers must lie beyond all that another has given out. What
-    /// changed in between is not known, so no watch goes on across it; a key keeps the revisions that
-    /// it had, and a lease its name.
-    pub(crate) fn raised(&self, by: u64) -> Store {
+    /// Returns this state with an index and a revision beyond all that its cluster can have reached since.
+    ///
+    /// The changes in between are unknown, so no watch continues across them. Keys keep their revisions, and leases
+    /// their ids.
+    pub(crate) fn raised(&self, clock: Option<WallClock>) -> Store {
         let mut raised = self.clone();
-        raised.applied = Index(self.applied.0 + by);
-        raised.revision = self.revision + by;
+        raised.applied = Index(self.applied.0 + INDEX_RAISE);
+        raised.revision = self.revision + INDEX_RAISE;
         if let Some(tied) = raised.pairs.get_mut(TOKEN_CLOCK) {
-            tied.modified += by;
+            match clock.and_then(|clock| clock.highest_token(self.revision)) {
+                Some(highest) => raised.revision = highest + MARGIN,
+                None => tied.modified += INDEX_RAISE,
+            }
         }
-        raised.sessions = self.sessions.raised(by);
+        raised.sessions = self.sessions.raised(INDEX_RAISE);
         raised.history = History::restored(raised.revision, Vec::new());
         raised
     }
