@@ -153,7 +153,8 @@ case "${1:-}" in
 ci)
   each holds wipe.cfg lease_terms.cfg lease_settings.cfg joint.cfg images.cfg founding.cfg meeting_three.cfg growth.cfg \
     ci.cfg lease.cfg pre_vote.cfg catch_up.cfg meeting.cfg founding_join.cfg pair_broker.cfg pair_broker_votes.cfg pair_fence.cfg \
-    take_over.cfg take_over_store.cfg take_over_move.cfg take_over_vouch.cfg take_over_waive.cfg standby.cfg backing.cfg contact.cfg
+    take_over.cfg take_over_store.cfg take_over_move.cfg take_over_vouch.cfg take_over_waive.cfg standby.cfg backing.cfg contact.cfg \
+    keys.cfg
   ;;
 large) each holds elections.cfg catch_up_large.cfg lease_large.cfg lease_grow.cfg lease_shrink.cfg joint_leader.cfg joint_twice.cfg large.cfg ;;
 guards) "$@" ;;

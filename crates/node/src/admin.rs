@@ -25,9 +25,9 @@ pub use ::service::{
 pub use raft::{AgreedSettings, Index, LeaseSource, Settings, Term};
 #[doc(inline)]
 pub use replica::{
-    Change, LeaseChoice, Member, MemberOperation, Members, NodeFacts, NodeReport, NodeStatus,
-    PairStatus, Path as NodePath, Paths as NodePaths, Problem, Prospects, SavedMeta, SavedSnapshot,
-    Sizes, Tiebreaker,
+    AtStake, Change, LeaseChoice, Member, MemberOperation, Members, NodeFacts, NodeReport,
+    NodeStatus, PairStatus, Path as NodePath, Paths as NodePaths, Problem, Prospects, SavedMeta,
+    SavedSnapshot, Sizes, Tiebreaker,
 };
 
 pub use crate::files::archive::{

@@ -1,15 +1,18 @@
 //! The retained JSON message on the topic `leader`.
 //!
 //! It names the leader to other MQTT clients, tells empty nodes which members store keys, and records how far terms and
-//! fencing tokens have come. Any MQTT client may write the topic. Only [`Signed`] and the lease need the cluster key.
+//! fencing tokens have come. Any MQTT client may write the topic. Only [`Signed`], the lease and the
+//! committed entry need the cluster key.
 
 use std::time::Duration;
 
-use raft::Term;
+use minicbor::{Decode, Encode};
+use raft::{Index, LogPosition, Term};
 use serde_json::Value;
 
-use crate::channel::keys::{ClusterId, KeyRing};
+use crate::channel::keys::{ClusterId, Incarnation, KeyRing, hex};
 use crate::name::Name;
+use crate::wire::to_vec;
 
 /// The most members that a record lists as storing keys.
 pub const MAX_HOLDERS: usize = 16;
@@ -36,6 +39,10 @@ pub struct LeaderRecord {
     pub cluster_id: Option<String>,
     /// The members that store user keys.
     pub keys_on: Vec<Name>,
+    /// If the cluster stores user keys other than files: a recent committed entry.
+    pub committed: Option<Commit>,
+    /// The signature of that and `cluster_id`.
+    pub committed_tag: Option<String>,
     /// The index of the entry since which the leader of a pair has voted alone.
     pub alone: Option<u64>,
     /// Tags of the services' copies that have not changed since then.
@@ -46,6 +53,35 @@ pub struct LeaderRecord {
     pub lease_tag: Option<String>,
     /// The signature of `term` and `revision`. [`LeaderRecord::encode`] computes its own.
     pub tag: Option<String>,
+}
+
+/// How far the log of a cluster with user keys has come.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct Commit {
+    /// A committed entry.
+    #[n(0)]
+    pub entry: LogPosition,
+    /// If two nodes vote: their processes, as [`Commit::process`] names them.
+    #[n(1)]
+    pub pair: Vec<String>,
+}
+
+impl Commit {
+    /// Returns the short name of a process.
+    pub fn process(incarnation: Incarnation) -> String {
+        hex(&incarnation.0[..8])
+    }
+
+    fn parse(json: &Value) -> Option<Commit> {
+        let (index, term) = (json["index"].as_u64()?, json["term"].as_u64()?);
+        let pair = json["pair"].as_array()?.iter();
+        Some(Commit {
+            entry: LogPosition::new(Index(index), Term(term)),
+            pair: pair
+                .filter_map(|it| Some(it.as_str()?.to_owned()))
+                .collect(),
+        })
+    }
 }
 
 /// The fields that a holder of the cluster key has signed.
@@ -84,6 +120,8 @@ impl LeaderRecord {
             revision: json["revision"].as_u64(),
             cluster_id: text(&json["cluster_id"]),
             keys_on: list("keys_on").take(MAX_HOLDERS).filter_map(name).collect(),
+            committed: Commit::parse(&json["committed"]),
+            committed_tag: text(&json["committed"]["tag"]),
             alone: json["alone"].as_u64(),
             unchanged: list("unchanged").filter_map(text).collect(),
             longest_lease_ms: json["longest_lease_ms"].as_u64(),
@@ -107,6 +145,14 @@ impl LeaderRecord {
         });
         if self.has_keys() {
             json["keys_on"] = self.keys_on.iter().map(Name::as_str).collect();
+        }
+        if let Some(commit) = &self.committed {
+            json["committed"] = serde_json::json!({
+                "term": commit.entry.term.0,
+                "index": commit.entry.index.0,
+                "pair": commit.pair,
+                "tag": ring.tag(&self.committed_bytes(commit, topic)),
+            });
         }
         if let Some(index) = self.alone {
             json["alone"] = index.into();
@@ -133,6 +179,19 @@ impl LeaderRecord {
         let millis = self.longest_lease_ms?;
         ring.verify(&self.lease_bytes(topic), self.lease_tag.as_ref()?)
             .then(|| Duration::from_millis(millis))
+    }
+
+    /// Whether one of these cluster keys has signed the committed entry together with the cluster's id.
+    pub fn has_signed_commit(&self, ring: &KeyRing, topic: &str) -> bool {
+        let both = self.committed.as_ref().zip(self.committed_tag.as_ref());
+        both.is_some_and(|(commit, tag)| ring.verify(&self.committed_bytes(commit, topic), tag))
+    }
+
+    fn committed_bytes(&self, commit: &Commit, topic: &str) -> Vec<u8> {
+        let cluster = self.cluster_id.as_deref().unwrap_or_default();
+        let mut bytes = format!("committed\n{topic}\n").into_bytes();
+        bytes.extend(to_vec(&(cluster, commit)));
+        bytes
     }
 
     fn lease_bytes(&self, topic: &str) -> Vec<u8> {
@@ -196,6 +255,31 @@ mod tests {
             let mut forged = read.clone();
             change(&mut forged);
             assert_eq!(forged.verified_lease(&ring, "t"), None);
+        }
+    }
+
+    #[test]
+    fn a_commit_counts_only_as_it_was_signed() {
+        let ring = KeyRing::of(crate::channel::keys::ClusterKey::from_bytes([7; 32]));
+        let record = LeaderRecord {
+            cluster_id: Some("ours".to_owned()),
+            committed: Some(Commit {
+                entry: LogPosition::new(Index(9), Term(2)),
+                pair: vec!["a".to_owned(), "b".to_owned()],
+            }),
+            ..LeaderRecord::default()
+        };
+        let read = LeaderRecord::parse(&record.encode(&ring, "t")).unwrap();
+        assert!(read.has_signed_commit(&ring, "t") && read.committed == record.committed);
+        let changes: [fn(&mut LeaderRecord); 3] = [
+            |it| it.cluster_id = Some("theirs".to_owned()),
+            |it| it.committed.as_mut().unwrap().entry.index = Index(10),
+            |it| it.committed.as_mut().unwrap().pair.clear(),
+        ];
+        for change in changes {
+            let mut forged = read.clone();
+            change(&mut forged);
+            assert!(!forged.has_signed_commit(&ring, "t"));
         }
     }
 

@@ -83,7 +83,7 @@ impl Raft {
         &mut self,
         above: Term,
         name: Option<String>,
-        command: Option<Command>,
+        commands: Vec<Command>,
     ) {
         let mut members = self.configuration().clone();
         if !members.is_member(self.me) {
@@ -93,7 +93,7 @@ impl Raft {
             return;
         }
         self.stand_alone(members, above.max(self.term()));
-        if let Some(command) = command {
+        for command in commands {
             let (index, term) = (self.log.last().index + 1, self.term());
             self.append_entries(vec![Entry::new(index, term, Payload::Command(command))]);
         }
@@ -189,7 +189,7 @@ mod tests {
         let take_over = Input::TakeOver {
             above: Term(100),
             name: None,
-            command: Some(command.clone()),
+            commands: vec![command.clone()],
         };
         let effects = node(&[1, 2], &[]).step(take_over, Time(0));
         let first_write = effects.into_iter().find_map(|effect| match effect {

@@ -377,7 +377,7 @@ mod tests {
         let take_over = Input::TakeOver {
             above: Term(100),
             name: None,
-            command: None,
+            commands: Vec::new(),
         };
         step(&mut raft, take_over);
         release(&mut raft, previous);

@@ -93,8 +93,8 @@ pub enum Input {
         above: Term,
         /// Lets a node that only observes the log become a member under this name.
         name: Option<String>,
-        /// A command that is stored in the same write as the new configuration.
-        command: Option<Command>,
+        /// The commands that are stored in the same write as the new configuration.
+        commands: Vec<Command>,
     },
 }
 

@@ -389,8 +389,8 @@ impl Raft {
             Input::TakeOver {
                 above,
                 name,
-                command,
-            } => self.on_take_over(above, name, command),
+                commands,
+            } => self.on_take_over(above, name, commands),
         }
         self.tick();
         self.flush_pending();

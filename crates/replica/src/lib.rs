@@ -11,6 +11,7 @@
 //! - `split_brain` handles a second cluster, or a diverged log, under the same name.
 //! - `presence` tracks which nodes are online.
 //! - `pair` lets one of two voters continue when the other fails.
+//! - `missing_writes` keeps a leader whose log may be outdated from serving user keys.
 //! - `client` tracks pending requests and watches. [`Client`] uses a cluster without being a node.
 //!
 //! The messages, their encryption and the replicated state are in the [`protocol`] crate. Those of
@@ -32,6 +33,7 @@ mod formation;
 pub mod fuzzing;
 mod interface;
 mod lease_policy;
+mod missing_writes;
 mod mode;
 mod pair;
 mod presence;
@@ -87,6 +89,7 @@ pub use protocol::state::bounds::{
     Bounds, KEPT_BYTES, MAX_HISTORY, MAX_HISTORY_BYTES, MAX_STATE_BYTES, SNAPSHOT_BYTES,
 };
 pub use protocol::state::leases::{MAX_LEASE_KEYS, MAX_LEASES};
+pub use protocol::state::missing_writes::Cause;
 pub use protocol::state::pair::PAIR_OVERHEAD;
 pub use protocol::state::queue::{MAX_LOCK_NAME, Queue};
 pub use protocol::state::reserved::{self, DRAINS, FILES, SERVICES};
@@ -108,11 +111,11 @@ pub use protocol::topic::{
 };
 pub use protocol::wire::local;
 pub use protocol::wire::{
-    Answer, Change, ConsumerStatus, Excess, Export, Formation, GatherHint, Gatherings, Holds,
-    LeaseChoice, MAX_KEY, MAX_TRANSACTION, MAX_VALUE, Member, MemberOperation, Members, NodeFacts,
-    NodeReport, NodeStatus, Operation, Origin, PairStatus, Path, Paths, Problem, Prospects,
-    Reading, Reply, Request, RequestError, Save, SavedMeta, Tiebreaker, Transfer, Value, Write,
-    Written, full, key_fits, value_fits,
+    Answer, AtStake, Change, ConsumerStatus, Excess, Export, Formation, GatherHint, Gatherings,
+    Holds, LeaseChoice, MAX_KEY, MAX_TRANSACTION, MAX_VALUE, Member, MemberOperation, Members,
+    NodeFacts, NodeReport, NodeStatus, Operation, Origin, PairStatus, Path, Paths, Problem,
+    Prospects, Reading, Reply, Request, RequestError, Save, SavedMeta, Tiebreaker, Transfer, Value,
+    Write, Written, full, key_fits, value_fits,
 };
 pub use replica::{Replica, Sizes};
 pub use server::RecordLease;

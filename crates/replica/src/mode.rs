@@ -23,7 +23,7 @@ pub enum Mode {
     /// | `replicas` | Every node answers the polls for backing. | `backing/polls.rs` |
     /// | fencing tokens | They continue above those of earlier clusters. | `replica/announce.rs`, `replica/status.rs`, `replica/identity/founding.rs` |
     /// | votes | They follow the running nodes quickly, and a forgotten learner joins again. | `steering/growth.rs`, `steering/autopilot.rs`, `steering/metric_votes.rs` |
-    /// | take-over | The program can order one with any number of voters, and the losers rejoin. | `replica/take_over.rs`, `replica/split_brain.rs`, `split_brain/rejoin.rs` |
+    /// | take-over | The program or an operator can order one with any number of voters, and the losers rejoin. | `replica/take_over.rs`, `replica/split_brain.rs`, `split_brain/rejoin.rs` |
     /// | lost keys | They are not waited for if they have ended with their processes. | `replica/take_over.rs`, `replica/inputs.rs`, `survivors/holders.rs` |
     /// | two clusters | One with keys keeps its precedence while it is offline, and requests for keys wait until the clusters have merged. | `split_brain/handshake.rs`, `split_brain/retire.rs`, `replica/requests.rs` |
     /// | problems | Their remedies name the library's calls. | `replica/troubles.rs` |

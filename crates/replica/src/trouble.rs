@@ -4,12 +4,46 @@ use std::fmt;
 use std::time::Duration;
 
 use protocol::name::Name;
+use protocol::state::missing_writes::Cause;
 use protocol::wire::{Problem, Tiebreaker};
 
 use crate::utc::utc;
 
-/// The call by which a program with the library ends a wait.
-const TAKE_OVER: &str = "`node.take_over()` (`takeOver()` in JavaScript)";
+/// The ways in which an operator and a program with the library end a wait.
+const TAKE_OVER: &str =
+    "`mqraft take-over NODE` or `node.take_over()` (`takeOver()` in JavaScript)";
+
+fn missing_writes(leader: &Name, nodes: &[String], cause: Cause) -> Problem {
+    let nodes = nodes.join(", ");
+    let start = format!("Start {nodes} with the data directory that was last in use");
+    let (why, remedy) = match cause {
+        _ if nodes.is_empty() => (
+            format!("the data directory of {leader} is an old copy, which lacks later writes"),
+            "Put the newest directory back".to_owned(),
+        ),
+        Cause::SilentPeer => (
+            format!("{leader} has taken over without {nodes}, which may have newer keys"),
+            format!("Start {nodes}"),
+        ),
+        Cause::LostDisk => (
+            format!(
+                "a data directory was lost or restored, and {nodes} may have had newer keys than {leader}"
+            ),
+            start,
+        ),
+        Cause::OldLog => (
+            format!("the broker shows that {leader} lacks later writes, which {nodes} may have"),
+            start,
+        ),
+    };
+    Problem::new(
+        format!("keys can be neither read nor written: {why}"),
+        format!(
+            "{remedy}. To accept the loss of such writes instead, use {}",
+            TAKE_OVER.replace("NODE", leader.as_str())
+        ),
+    )
+}
 
 fn with_voters(list: &str) -> String {
     match list {
@@ -201,6 +235,15 @@ pub enum Trouble {
     },
     /// An outage of a cluster that would be replaced by a new one, if it stored no keys.
     KeysAtStake(Box<Trouble>),
+    /// The leader refuses user keys, because they may be older than those that the cluster has acknowledged.
+    MissingWrites {
+        /// The leader.
+        node: Name,
+        /// The nodes that may have had newer keys.
+        nodes: Vec<String>,
+        /// How it came to that.
+        cause: Cause,
+    },
     /// A node of a pair misses the other one, and has no permission to go on alone.
     Undecided {
         /// This node.
@@ -492,7 +535,7 @@ impl Trouble {
                     "this node waits for a cluster that is offline and has stored keys in {path}"
                 ),
                 format!(
-                    "start its nodes under their former names. To lose all keys and start an empty cluster, delete their directories and restart, or call {TAKE_OVER}"
+                    "start its nodes under their former names. To lose all keys and start an empty cluster, delete their directories and restart, or use {TAKE_OVER}"
                 ),
             ),
             Trouble::SharedKey { one, other } => Problem::new(
@@ -612,10 +655,11 @@ impl Trouble {
                 Problem::new(
                     outage.summary(),
                     format!(
-                        "The cluster stores keys, so it waits for {missing}. If you are sure that they are off, call {TAKE_OVER} on one node. That loses the writes which only they have"
+                        "The cluster stores keys, so it waits for {missing}. If you are sure that they are off, use {TAKE_OVER} on one node. That loses the writes which only they have"
                     ),
                 )
             }
+            Trouble::MissingWrites { node, nodes, cause } => missing_writes(node, nodes, *cause),
             Trouble::TakesOverLater { node, peer, after } => Problem::new(
                 format!("{node} waits for {peer}"),
                 format!(

@@ -714,7 +714,7 @@ export class RaftNode extends State<NodeEvents> {
   health(options?: Cancel): Promise<Health>;
   /** Waits until this node knows a leader, and returns its name. */
   waitForLeader(options?: RequestOptions): Promise<string>;
-  /** Continues without the nodes that this one waits for, which must be off. Writes that only they have are lost. */
+  /** Continues without the missing nodes, which must be off, and serves keys again. Writes that only they have are lost. */
   takeOver(): Promise<void>;
 
   // Keys

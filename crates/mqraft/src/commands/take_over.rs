@@ -3,7 +3,7 @@
 use clap::Args;
 use daemon::exit::{Exit, Failure};
 use daemon::settings::ConnectionArgs;
-use raft_over_mqtt::admin::{NodeStatus, PairStatus};
+use raft_over_mqtt::admin::{AtStake, NodeStatus, PairStatus};
 use serde_json::json;
 
 use super::question::require_yes;
@@ -11,8 +11,8 @@ use crate::context::Context;
 use crate::output;
 use crate::status::statuses::ask_all;
 
-/// Lets one node of a pair continue alone when the tiebreaker cannot decide. It first explains what may be lost,
-/// and asks for confirmation. Without a broker, run it on the node's machine.
+/// Lets a node continue without the nodes that it waits for: its peer, or those that store newer keys. It first
+/// explains what may be lost, and asks for confirmation. Without a broker, run it on the node's machine.
 #[derive(Args)]
 pub(crate) struct TakeOver {
     /// The node that is to go on.
@@ -34,8 +34,14 @@ impl TakeOver {
             let why = format!("{node} does not answer; online: {}", online.join(", "));
             return Err(Failure::new(Exit::NoAnswer, why));
         };
-        let pair = waiting(seen, client.pair_status(node))?;
-        eprintln!("{}", warning(node, &pair));
+        let warning = match (client.pair_status(node), client.at_stake(node)) {
+            (_, Some(AtStake::AllKeys)) => empty_cluster_warning(node),
+            (Some(pair), _) if pair.awaits_operator => pair_warning(node, &pair),
+            (_, Some(AtStake::WritesOf(nodes))) => missing_writes_warning(node, &nodes),
+            (Some(pair), None) if pair.is_vouched => pair_warning(node, &pair),
+            (pair, None) => return Err(not_waiting(seen, pair.is_some())),
+        };
+        eprintln!("{warning}");
         if !self.yes {
             require_yes(&format!("Let {node} go on alone?"))?;
         }
@@ -48,12 +54,10 @@ impl TakeOver {
     }
 }
 
-/// The status of the node's tiebreaker, if it waits for an operator.
-fn waiting(seen: &NodeStatus, pair: Option<PairStatus>) -> Result<PairStatus, Failure> {
+fn not_waiting(seen: &NodeStatus, has_tiebreaker: bool) -> Failure {
     let node = &seen.node;
-    let why = match (pair, &seen.leader) {
-        (Some(pair), _) if pair.awaits_operator || pair.is_vouched => return Ok(pair),
-        (None, _) => format!(
+    let why = match (has_tiebreaker, &seen.leader) {
+        (false, None) => format!(
             "{node} was started without --tiebreaker or --fence: for a lost majority see `mqraft recover`"
         ),
         (_, Some(leader)) => format!(
@@ -66,10 +70,30 @@ fn waiting(seen: &NodeStatus, pair: Option<PairStatus>) -> Result<PairStatus, Fa
             "{node} does not wait for an operator: it is electing a leader, fencing its peer, or one of three voters or more. See `mqraft status`"
         ),
     };
-    Err(Failure::new(Exit::Negative, why))
+    Failure::new(Exit::Negative, why)
 }
 
-fn warning(node: &str, pair: &PairStatus) -> String {
+fn empty_cluster_warning(node: &str) -> String {
+    format!(
+        "{node} has no keys, and will start an empty cluster. All keys will be missing there; they stay in the data \
+         directories of the nodes that have them."
+    )
+}
+
+fn missing_writes_warning(node: &str, nodes: &[String]) -> String {
+    match nodes.join(", ") {
+        none if none.is_empty() => format!(
+            "{node} will serve the keys of its old data directory. All writes since that copy was made will be missing."
+        ),
+        nodes => format!(
+            "The cluster will go on with the newest keys that are online. Writes that only {nodes} had acknowledged will be \
+             missing, and keys may return to older values.\nMake sure that the missing machines are off, and that they stay \
+             off until they can reach {node}."
+        ),
+    }
+}
+
+fn pair_warning(node: &str, pair: &PairStatus) -> String {
     let peer = pair.peer.as_deref().unwrap_or("the other node");
     match pair.is_split {
         true => format!(

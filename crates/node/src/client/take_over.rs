@@ -1,6 +1,6 @@
-//! The status of the nodes' tiebreakers, and an operator's word that one node of a pair is to go on alone.
+//! The waits that an operator can end, and the order to continue without the missing nodes.
 
-use replica::{ClientInput, NodeStatus, PairStatus};
+use replica::{AtStake, ClientInput, NodeStatus, PairStatus};
 use tokio::time::Instant;
 
 use super::Client;
@@ -19,13 +19,21 @@ impl Client {
         self.contact.borrow().nodes.get(node)?.pair.clone()
     }
 
-    /// Lets the node that reported `seen` continue without its peer, and returns once it leads. Use this when the
-    /// tiebreaker cannot decide ([`PairStatus::awaits_operator`]).
+    /// Returns what a take-over would give up, if `node` has last reported that it waits for one. A pair can also wait
+    /// with nothing at stake, which [`PairStatus::awaits_operator`] shows.
+    pub fn at_stake(&self, node: &str) -> Option<AtStake> {
+        let contact = self.contact.borrow();
+        contact.nodes.get(node)?.report.as_ref()?.at_stake.clone()
+    }
+
+    /// Lets the node that reported `seen` continue without the nodes that it waits for, and returns once the cluster
+    /// serves keys again. Use this when the tiebreaker cannot decide ([`PairStatus::awaits_operator`]), or to accept the
+    /// loss that [`Client::at_stake`] returns.
     ///
-    /// The node then needs no broker, also after a restart, until it hears from its peer again
-    /// ([`PairStatus::is_vouched`]). Without a broker, the client must run on the node's machine.
+    /// If the tiebreaker could not decide, the node then needs no broker, also after a restart, until it hears from its
+    /// peer again ([`PairStatus::is_vouched`]). Without a broker, the client must run on the node's machine.
     ///
-    /// **Writes that only the peer has are lost. If the peer is still running, services may run twice.**
+    /// **Writes that only the missing nodes have are lost. If they are still running, services may run twice.**
     ///
     /// # Errors
     /// [`Error::Refused`] if the node is not waiting for an operator or has restarted since, and [`Error::Unknown`] if
@@ -38,27 +46,28 @@ impl Client {
             term: raft::Term(seen.term),
         };
         let deadline = deadline_in(self.time_left());
+        let mut is_ordered = false;
         while Instant::now() < deadline {
-            self.order(Order::Say(vec![order.clone()]))?;
             let left = deadline.saturating_duration_since(Instant::now());
             let Some(status) = self.status_of(&seen.node, left).await? else {
                 break;
             };
-            let has_skipped = status.term >= seen.term + replica::LEAST_TERM_RAISE;
             let pair = self.pair_status(&seen.node);
-            let (awaits, is_vouched) =
+            let (is_undecided, is_vouched) =
                 pair.map_or((false, false), |it| (it.awaits_operator, it.is_vouched));
-            let is_same = (status.process(), status.term) == (seen.process(), seen.term);
-            // A node that was still working keeps its term.
-            if (has_skipped || is_vouched) && status.role == "leader" && !awaits {
+            let awaits = is_undecided || self.at_stake(&seen.node).is_some();
+            if (is_ordered || is_vouched) && status.leader.is_some() && !awaits {
                 return Ok(());
             }
-            if !(has_skipped || (is_same && awaits)) {
+            let is_same = (status.process(), status.term) == (seen.process(), seen.term);
+            if !(is_ordered || (is_same && awaits)) {
                 return Err(Error::Refused(format!(
                     "{} does not wait for an operator, or no longer as it did: nothing was changed. Look at `mqraft status` again",
                     seen.node
                 )));
             }
+            self.order(Order::Say(vec![order.clone()]))?;
+            is_ordered = true;
             tokio::time::sleep(ASK_AGAIN).await;
         }
         Err(Error::Unknown(self.timeout.limit()))

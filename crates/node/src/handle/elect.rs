@@ -21,7 +21,8 @@ impl RaftNode {
     /// Continues without the nodes that this one is waiting for, and returns once keys can be read again.
     ///
     /// Call this when you know that the missing nodes are off. It works for nodes of [`elect`](RaftNode::elect) and of a
-    /// pair, and changes nothing while the cluster has a leader. Of the online members, that with the newest writes leads.
+    /// pair. Of the online members, that with the newest writes leads. If the cluster has a leader that refuses keys
+    /// because writes may be missing, this accepts their loss. It changes nothing while the cluster serves keys.
     ///
     /// **Writes that only the missing nodes have are lost, and a node without data starts an empty cluster.** When nodes
     /// of `elect` return to a cluster that has continued without them, they save their state as `set-aside-N.snapshot` in

@@ -4,21 +4,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use mqtt::{DisconnectReason, Properties, PublishError};
-use replica::{LeaderRecord, Link};
+use replica::Link;
 
 use crate::brokers::forbidden_topics::ForbiddenTopics;
 use crate::brokers::links::Links;
-
-pub(crate) const KEYS_ARE_GONE: &str = "the broker remembers that this node stored keys, but its data directory is empty. \
-    Unless another node has them, the cluster starts without them: if this is the wrong directory, stop the node and correct it";
-
-/// Whether this is the retained topic `leader`, and lists `node` as storing keys.
-pub(crate) fn lists_keys_on(message: &mqtt::Incoming, node: &str) -> bool {
-    let lists = |record: LeaderRecord| record.keys_on.iter().any(|it| it.as_str() == node);
-    message.retained
-        && message.topic.ends_with("/leader")
-        && LeaderRecord::parse(&message.payload).is_some_and(lists)
-}
 
 #[derive(Default)]
 pub(crate) struct LeaderTopic([ForbiddenTopics; Link::MAX]);

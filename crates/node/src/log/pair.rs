@@ -53,9 +53,7 @@ impl ClusterLog {
                     Loss::NewDisk => "an empty data directory",
                     Loss::OldImage => "an old copy of its data directory",
                 };
-                let message = format!(
-                    "taking over without {peer}: it is back with {what}. Writes that only {peer} had acknowledged are missing"
-                );
+                let message = format!("taking over without {peer}: it is back with {what}");
                 ("peer lost its data", Level::WARN, peer, message)
             }
             PairEvent::GoesAlone { peer, by } => {
@@ -76,12 +74,12 @@ impl ClusterLog {
             } => {
                 let missing = match has_missed_writes {
                     true => {
-                        "It had gone on alone: its writes are missing, and services whose files may have changed wait for it or for `mqraft service accept-copy`"
+                        "It had gone on alone, so services whose files may have changed wait for it or for `mqraft service accept-copy`"
                     }
-                    false => "If it had gone on alone, its writes are missing",
+                    false => "It may have gone on alone before",
                 };
                 let message = format!(
-                    "taking over without {peer}: it has given no sign on the broker for {after:?}. {missing}. It keeps such writes in a snapshot when it returns"
+                    "taking over without {peer}: it has given no sign on the broker for {after:?}. {missing}"
                 );
                 ("take-over", Level::WARN, peer, message)
             }

@@ -16,7 +16,7 @@ use crate::error::{Error, Result};
 use crate::handle::shared::Shared;
 use crate::handle::status::Broker;
 use crate::integrations::Integrations;
-use crate::integrations::leader_topic::{self, LeaderTopic};
+use crate::integrations::leader_topic::LeaderTopic;
 use crate::integrations::mqtt_api::own_session::OwnSession;
 use crate::log::once::LoggedOnce;
 use crate::log::outage::Contact;
@@ -156,14 +156,6 @@ impl BrokerSessions {
             mqtt::Event::Message(message) if node.integrations.on_message(&message) => {}
             mqtt::Event::Message(message) => {
                 self.flags.on_message(&message.topic);
-                let is_new = !node.replica.is_formed()
-                    && self.shared.clusters_left.load(Ordering::Relaxed) == 0;
-                if is_new
-                    && node.replica.storage() != replica::Storage::Ephemeral
-                    && leader_topic::lists_keys_on(&message, &self.log.node)
-                {
-                    self.warn_once(leader_topic::KEYS_ARE_GONE.to_owned());
-                }
                 let mqtt::Incoming {
                     topic,
                     payload,

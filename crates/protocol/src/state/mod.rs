@@ -10,6 +10,7 @@ pub mod bounds;
 pub mod history;
 pub(crate) mod large_buffer;
 pub mod leases;
+pub mod missing_writes;
 pub mod pair;
 pub mod queue;
 pub mod reserved;

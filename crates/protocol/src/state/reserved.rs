@@ -68,3 +68,6 @@ pub const TOKEN_CLOCK: &[u8] = b"_/token-clock";
 
 /// The key that is written each time before the second node of a pair gets its vote. Its version counts those times.
 pub const PAIRED: &[u8] = b"_/paired";
+
+/// The key of the record that the user keys may lack acknowledged writes.
+pub const MISSING_WRITES: &[u8] = b"_/missing-writes";

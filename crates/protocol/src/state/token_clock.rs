@@ -92,7 +92,9 @@ impl Store {
     /// The term that an election in each second since the last tie would have reached from `term`.
     pub fn term_since_tie(&self, term: Term, clock: Option<WallClock>) -> Term {
         let both = clock.zip(self.tied());
-        let seconds = both.map_or(0, |(now, (then, _))| now.unix_ms.saturating_sub(then) / 1_000);
+        let seconds = both.map_or(0, |(now, (then, _))| {
+            now.unix_ms.saturating_sub(then) / 1_000
+        });
         term.max(Term(term.0.saturating_add(seconds).min(MAX_TERM / 2)))
     }
 }

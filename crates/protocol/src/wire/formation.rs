@@ -7,6 +7,7 @@ use minicbor::{Decode, Encode};
 use raft::{Checksum, ClientId, Configuration, Entry, Index, LogPosition, NodeKey, Settings, Term};
 
 use crate::hash::sha256;
+use crate::state::missing_writes::KeysVersion;
 use crate::wire::to_vec;
 
 /// What a node says of itself in the lobby.
@@ -43,6 +44,9 @@ pub struct Hello {
     /// How the sender stands in consensus. Older builds, clients and nodes without a cluster send none.
     #[n(9)]
     pub report: Option<Box<Report>>,
+    /// From an empty node: the nodes that store keys according to the broker, which may have forgotten that since.
+    #[cbor(n(10), with = "raft::codec::unless_default", has_nil)]
+    pub keys_on: Vec<String>,
 }
 
 impl Hello {
@@ -119,7 +123,7 @@ pub struct Report {
     /// In an answer: the committed entry of the question, if the sender's log ends before it.
     #[n(19)]
     pub lacks: Option<Index>,
-    /// The end of the sender's log, if it has keys and no leader, and a program could let it take over.
+    /// The end of the sender's log, if it has keys and no leader.
     #[n(20)]
     pub log_end: Option<raft::LogPosition>,
     /// From a node of `elect` that follows no leader: whether it may work without listening for other clusters first.
@@ -128,6 +132,26 @@ pub struct Report {
     /// The sender's cluster has had only one leader, which its term does not show.
     #[cbor(n(22), with = "raft::codec::unless_default", has_nil)]
     pub has_first_leader: bool,
+    /// To another history, from a node of a pair: its user keys.
+    #[n(23)]
+    pub keys: Option<KeysReport>,
+}
+
+/// The part of a report by which two histories find out which of them has the newer user keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
+pub struct KeysReport {
+    /// The sender's keys. With `has_taken_over`, this is from before that.
+    #[n(0)]
+    pub version: KeysVersion,
+    /// The sender's history began with a take-over that may lack writes, and has acknowledged none since.
+    #[n(1)]
+    pub has_taken_over: bool,
+    /// The sender waits for the receiver to say [`KeysReport::gives_way`].
+    #[n(2)]
+    pub awaits_receiver: bool,
+    /// The sender has lost to the receiver, accepts no more writes, and knows of no third node that may have some.
+    #[n(3)]
+    pub gives_way: bool,
 }
 
 /// The part of a report by which a node with `--take-over-after` learns that its peer has not taken over.

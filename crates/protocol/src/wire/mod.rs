@@ -32,7 +32,7 @@ use crate::name::Name;
 pub use backing::{BackingPoll, BackingReply};
 pub use cbor::Value;
 pub use cbor::{append_to, from_slice, several, to_vec};
-pub use formation::{Ancestry, Committed, Hello, PairReport, Report, Standing};
+pub use formation::{Ancestry, Committed, Hello, KeysReport, PairReport, Report, Standing};
 pub use formation::{Formation, Holds, Origin};
 pub use gathering::Gatherings;
 pub use limits::{Excess, MAX_TRANSACTION};
@@ -48,7 +48,7 @@ pub use request_error::{RequestError, full};
 pub use snapshot::{Chunk, ChunkRequest, SaveRequest};
 pub use snapshot::{Export, Save, SavedMeta};
 pub use status::{
-    ConsumerStatus, NodeFacts, NodeReport, NodeStatus, Path, Paths, Problem, Prospects,
+    AtStake, ConsumerStatus, NodeFacts, NodeReport, NodeStatus, Path, Paths, Problem, Prospects,
 };
 pub use status::{RollAnswer, RollCall};
 pub use version::{payload_version, snapshot_version};

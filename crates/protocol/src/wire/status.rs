@@ -115,6 +115,20 @@ pub struct NodeReport {
     /// The result of its test of the paths; `None` while the test is running.
     #[n(5)]
     pub paths: Option<Paths>,
+    /// What a take-over would give up, if the node waits for one. [`PairStatus::awaits_operator`] shows further waits.
+    #[n(6)]
+    pub at_stake: Option<AtStake>,
+}
+
+/// The data that a node gives up if it stops waiting for other nodes.
+#[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]
+pub enum AtStake {
+    /// The node has no keys, and would start an empty cluster.
+    #[n(0)]
+    AllKeys,
+    /// The writes that only these nodes have. The list is empty if the node's own disk has gone back.
+    #[n(1)]
+    WritesOf(#[n(0)] Vec<String>),
 }
 
 /// Under which conditions a node would lead and work.

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use protocol::channel::endpoint::Publish;
-use protocol::leader_record::LeaderRecord;
+use protocol::leader_record::{Commit, LeaderRecord};
 use protocol::name::Metric;
 use raft::{LeadershipToken, Lease, Raft, Term, Time};
 
@@ -14,6 +14,9 @@ use crate::survivors::Survivors;
 
 /// How long the hint still shows keys after the last one is deleted, so that it does not change with every write.
 const KEYS_LINGER: Duration = Duration::from_secs(1);
+
+/// How often the hint follows a log that grows. A restored disk that has missed less than this can go unnoticed.
+const COMMIT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// This node's message on the topic `leader`.
 #[derive(Default)]
@@ -27,6 +30,27 @@ pub(super) struct LeaderHint {
     led_since: (Term, Option<u64>),
     /// When the cluster last had a key, or one was proposed.
     keys_seen_at: Option<Time>,
+    /// When the hint last got another committed entry.
+    committed_at: Time,
+}
+
+impl LeaderHint {
+    /// Returns the committed entry to publish. A new term, configuration or process is published at once, because a
+    /// peer that returns takes their absence as proof that it has missed no write.
+    fn commit_to_publish(&mut self, cx: &Context, newest: Option<&Commit>) -> Option<Commit> {
+        let configured = cx.raft.as_ref()?.configuration_index();
+        let published = self.published.as_ref().and_then(|it| it.committed.as_ref());
+        let is_recent = published.zip(newest).is_some_and(|(old, new)| {
+            (old.entry.term, &old.pair) == (new.entry.term, &new.pair)
+                && !(old.entry.index < configured && configured <= new.entry.index)
+                && cx.now < self.committed_at + COMMIT_INTERVAL
+        });
+        if is_recent || published == newest {
+            return published.cloned();
+        }
+        self.committed_at = cx.now;
+        newest.cloned()
+    }
 }
 
 /// What the other parts know of this node's leadership.
@@ -35,6 +59,8 @@ pub(crate) struct Leadership<'a> {
     /// The highest revision that this node knows of. Tokens that were issued since exceed it by less than the margin.
     pub(crate) revision: u64,
     pub(crate) has_keys: bool,
+    /// The newest committed entry, if the cluster stores user keys.
+    pub(crate) committed: Option<Commit>,
     pub(crate) key_proposed_at: Option<Time>,
     /// No heartbeat is known to have passed the broker. The node may then have missed another cluster's hint, and with
     /// it the highest term.
@@ -55,6 +81,7 @@ pub(super) struct Hint {
     token: Option<LeadershipToken>,
     revision: u64,
     longest_lease: Duration,
+    committed: Option<Commit>,
     alone: Option<u64>,
     unchanged: Vec<String>,
     /// If the cluster stores keys: the index of the configuration whose members are listed.
@@ -120,6 +147,9 @@ impl Announcer {
             keys_on: index.filter(|_| shows_keys),
             holders: (shows_keys && cx.storage.is_ephemeral())
                 .then(|| survivors.key_holders(cx).len()),
+            committed: self
+                .hint
+                .commit_to_publish(cx, leadership.committed.as_ref()),
             alone: index.filter(|_| leadership.is_alone).map(|index| index.0),
             unchanged: leadership.unchanged_copies.to_vec(),
             term: cx.term(),
@@ -144,6 +174,8 @@ impl Announcer {
                 true => survivors.key_holders(cx),
                 false => Vec::new(),
             },
+            committed: hint.committed.clone(),
+            committed_tag: None,
             alone: hint.alone,
             unchanged: hint.unchanged.clone(),
             longest_lease_ms: cx

@@ -197,6 +197,7 @@ impl Announcer {
             connected: connected_brokers(cx),
             local_brokers: self.site.is_local.iter().filter(|it| **it).count() as u8,
             paths: self.paths(cx),
+            at_stake: None,
         }
     }
 

@@ -624,6 +624,7 @@ impl Client {
                 witness: false,
                 auto: false,
                 standing: None,
+                keys_on: Vec::new(),
                 report: None,
             };
             self.endpoint.broadcast_in_lobby(&Body::Hello(hello));

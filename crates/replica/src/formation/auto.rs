@@ -330,6 +330,11 @@ impl Lobby {
         };
         let [keys, any_cluster] = [Awaits::Keys, Awaits::AnyCluster]
             .map(|awaits| self.evidence.obstacle(awaits, is_empty));
+        let reported = self.heard.values().find(|it| !it.hello.keys_on.is_empty());
+        let reported = reported.map(|it| Trouble::KeysOffline {
+            nodes: it.hello.keys_on.clone(),
+        });
+        let [keys, any_cluster] = [keys, any_cluster].map(|it| it.or_else(|| reported.clone()));
         match &signs.awaited {
             // The nodes that are heard have no keys, which shows nothing about those that are off.
             Some(awaited) if keys.is_none() && !signs.has_listened => {

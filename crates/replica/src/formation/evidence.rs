@@ -4,8 +4,9 @@
 //!
 //! | source | shows | until |
 //! |---|---|---|
-//! | the retained topic `leader` | the members that store user keys | all of them are back with empty disks |
+//! | the retained topic `leader` | the members that store user keys | an operator gives them up, or they are ephemeral and back with empty disks |
 //! | the same, and retained statuses | a stopped cluster, which may have services | all its nodes are back with empty disks |
+//! | an empty node's hello | what that node has read on the topic `leader` | it no longer says so |
 //! | a peer's hello | that the peer stores user keys | the cluster has a leader |
 //! | another data directory of this machine | that it holds user keys | the cluster has a leader |
 //!
@@ -43,6 +44,8 @@ pub(crate) struct Evidence {
     /// Nodes of this node's cluster that have said that they store keys.
     peers_with_keys: BTreeSet<Name>,
     pub(crate) on_disk: Option<KeysOnDisk>,
+    /// This node's directory ends with its process, and presumably so did those of the others.
+    pub(crate) is_ephemeral: bool,
 }
 
 impl Evidence {
@@ -66,6 +69,14 @@ impl Evidence {
         self.on_disk = None;
     }
 
+    /// An operator has given up the keys.
+    pub(crate) fn clear(&mut self) {
+        *self = Evidence {
+            is_ephemeral: self.is_ephemeral,
+            ..Evidence::default()
+        };
+    }
+
     pub(crate) fn retain_peers(&mut self, is_kept: impl FnMut(&Name) -> bool) {
         self.peers_with_keys.retain(is_kept);
     }
@@ -80,6 +91,14 @@ impl Evidence {
             .iter()
             .flat_map(|(_, hint)| &hint.keys_on)
             .chain(&self.peers_with_keys)
+    }
+
+    /// The nodes that an empty node tells the others to wait for.
+    pub(super) fn holders_to_announce(&self) -> Vec<String> {
+        let hint = self.hint.iter().filter(|_| !self.is_ephemeral);
+        hint.flat_map(|(_, hint)| &hint.keys_on)
+            .map(Name::to_string)
+            .collect()
     }
 
     pub(super) fn has_hint(&self) -> bool {
@@ -106,6 +125,8 @@ impl Evidence {
     }
 
     /// Why no cluster may be created now. `is_empty` tells whether a node is known to have an empty disk.
+    ///
+    /// An empty disk does not show that the node's keys are gone, since it may have been started in another directory.
     pub(crate) fn obstacle(
         &self,
         awaits: Awaits,
@@ -118,7 +139,7 @@ impl Evidence {
         let nodes: Vec<String> = hint
             .keys_on
             .iter()
-            .filter(|node| !is_empty(node))
+            .filter(|node| !(self.is_ephemeral && is_empty(node)))
             .map(Name::to_string)
             .collect();
         let stopped = Trouble::Stopped {

@@ -218,6 +218,7 @@ mod tests {
             witness: false,
             auto: false,
             standing: None,
+            keys_on: Vec::new(),
             report: None,
         };
         lobby.on_hello(&named(from), key(from), hello, Time(at_ms * 1_000))

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use protocol::name::Metric;
-use protocol::state::{ActionResult, KeyRange, RangeReading, RangeRequest, Transaction};
+use protocol::state::{ActionResult, KeyRange, RESERVED, RangeReading, RangeRequest, Transaction};
 use protocol::wire::Members;
 use raft::{Term, Time};
 
@@ -50,6 +50,17 @@ pub enum Work {
         /// The write's identity.
         write_id: WriteId,
     },
+}
+
+impl Work {
+    /// Whether it reads or writes a key that is not reserved. A recall only repeats an earlier result.
+    pub(crate) fn uses_unreserved_keys(&self) -> bool {
+        match self {
+            Work::Range(request) => !request.range.start().starts_with(RESERVED),
+            Work::Write { transaction, .. } => transaction.uses_unreserved_keys(),
+            Work::Confirm | Work::Members | Work::Recall { .. } => false,
+        }
+    }
 }
 
 /// The result of a task.

@@ -3,8 +3,6 @@
 //! The other node may have gone on alone before. So terms and fencing tokens skip ahead, and if the two histories
 //! meet, the one with the higher floor of tokens is the one that goes on (`split_brain/rank.rs`).
 
-use protocol::wire::TakeOver;
-
 use super::peer::missing_peer;
 use super::{Action, Pair, PairEvent, Situation, Tiebreaker};
 use crate::trouble::{Trouble, Undecided};
@@ -77,14 +75,8 @@ impl Pair {
         peer.map(|peer| peer.to_string())
     }
 
-    pub(crate) fn on_order(
-        &mut self,
-        node: &Situation<'_>,
-        order: TakeOver,
-        outage: Option<&Trouble>,
-    ) {
-        let is_meant = order.incarnation == node.incarnation.0 && order.term == node.term();
-        let Some(peer) = self.left_behind(node, outage).filter(|_| is_meant) else {
+    pub(crate) fn on_order(&mut self, node: &Situation<'_>, outage: Option<&Trouble>) {
+        let Some(peer) = self.left_behind(node, outage) else {
             return;
         };
         // A take-over would end the claims of a node that still works.

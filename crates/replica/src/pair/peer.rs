@@ -4,7 +4,7 @@
 //! |---|---|---|---|
 //! | [`tiebreak_peer`] | With whom is an epoch agreed? | if this node votes alone and they share a tiebreaker | applies |
 //! | [`rivals`] | Who may take over by time? | always, and there may be several | applies |
-//! | [`needed_peer`] | Whose lost disk lets this node go on? | never | does not apply, since that member may hold the log |
+//! | [`needed_peer`] | Whose lost disk lets this node go on? | never | applies only while that member is online, since it may hold the log |
 //! | [`missing_peer`] | Whom may an operator declare off? | never | applies, also during a change to or from three voters |
 
 use raft::{Configuration, NodeKey};
@@ -46,16 +46,21 @@ pub(super) fn rivals(
         .filter(move |(_, member)| Some(*member) != configuration.name(me))
 }
 
-/// The other voter, without which `me` cannot lead, if no third machine is a member.
-pub(crate) fn needed_peer(configuration: &Configuration, me: NodeKey) -> Option<(NodeKey, &str)> {
+/// The only other voter, without which `me` cannot lead, if `is_heard` holds for the members on all other machines.
+pub(crate) fn needed_peer(
+    configuration: &Configuration,
+    me: NodeKey,
+    is_heard: impl Fn(NodeKey, &str) -> bool,
+) -> Option<(NodeKey, &str)> {
     let key = configuration.all_voters().find(|key| *key != me)?;
     let names = [configuration.name(me)?, configuration.name(key)?];
-    let is_of_pair = |member| {
-        configuration
-            .name(member)
-            .is_some_and(|it| names.contains(&it))
+    let is_accounted_for = |member| {
+        let name = configuration.name(member);
+        name.is_some_and(|it| {
+            names.contains(&it) || !configuration.is_voter(member) && is_heard(member, it)
+        })
     };
-    let is_pair = configuration.is_member(me) && configuration.all_members().all(is_of_pair);
+    let is_pair = configuration.is_member(me) && configuration.all_members().all(is_accounted_for);
     is_pair.then_some((key, names[1]))
 }
 

@@ -42,6 +42,7 @@ impl Replica {
             token: lease.map(|lease| lease.epoch.token()),
             revision: self.split_brain.told_revision(),
             has_keys: !node.is_free_of_keys(),
+            committed: self.key_guard.commit_to_announce(cx),
             key_proposed_at: self.server.key_proposed_at(),
             is_unheard: cx.mode.is_elect() && self.split_brain.passed_heartbeat().is_none(),
             longest_lease: self.split_brain.awaited_lease(),
@@ -60,6 +61,9 @@ impl Replica {
             .and_then(|it| it.verify(&self.cx.endpoint.ring, topic));
         let is_own =
             record.as_ref().and_then(|it| it.leader.as_ref()) == Some(&self.cx.endpoint.name);
+        let has_commit = |it: &&LeaderRecord| it.has_signed_commit(&self.cx.endpoint.ring, topic);
+        self.key_guard
+            .on_hint(record.as_ref().filter(has_commit).cloned());
         if let Some(pair) = &mut self.pair {
             pair.on_leader_hint(record.as_ref(), signed.is_some());
         }

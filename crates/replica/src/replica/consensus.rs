@@ -1,12 +1,14 @@
 //! Forms the cluster, steps Raft and carries out its effects.
 
 use protocol::state::store::Store;
-use protocol::wire::{Body, Formation, Hello, command, to_vec};
+use protocol::wire::{Body, Formation, Hello, Write, command, to_vec};
 use raft::{Durable, HardState, LeaseSource, Payload, Persist, PersistSeq, Raft, Role};
 
+use super::split_brain::situation;
 use crate::context::{Context, Phase};
 use crate::formation::Step;
 use crate::interface::{Effect, Event, Part, StopReason};
+use crate::pair::Pair;
 use crate::replica::Replica;
 
 /// A node that is kept at an older frame version than this has no checksums, like the releases of that version.
@@ -302,6 +304,12 @@ impl Replica {
         }
         if self.cx.role() == Some(Role::Leader) {
             self.announcer.on_leading(&mut self.cx);
+            if let Some(record) = self
+                .key_guard
+                .on_leading(&situation!(self), self.cx.storage)
+            {
+                self.cx.propose_own(record);
+            }
         } else {
             self.announcer.on_lead_lost();
             self.server.on_lead_lost(&mut self.cx);

@@ -10,7 +10,6 @@ use protocol::wire::{Gatherings, Members};
 use raft::{Raft, Role, Term};
 
 use crate::context::Phase;
-use crate::interface::Storage;
 use crate::presence::Interest;
 use crate::presence::agreed::Agreed;
 use crate::replica::Replica;
@@ -145,11 +144,6 @@ impl Replica {
     /// Whether the node has stopped, and needs no further steps.
     pub fn has_stopped(&self) -> bool {
         self.cx.phase == Phase::Stopped
-    }
-
-    /// How long this node's data directory lasts.
-    pub fn storage(&self) -> Storage {
-        self.cx.storage
     }
 
     /// When to renew leases, if the leader gathers keep-alives.

@@ -81,12 +81,7 @@ impl Replica {
                 }
             }
             Input::Cancel(tokens) => self.cx.requests.cancel(&tokens, self.cx.now),
-            Input::Task(task) => {
-                let yields = self.yields();
-                if let Some(input) = self.server.begin_task(&mut self.cx, task, yields) {
-                    self.consensus(input);
-                }
-            }
+            Input::Task(task) => self.begin_task(task),
             Input::Watch { token, range, from } => {
                 self.server.watches(&mut self.cx).watch(token, range, from)
             }
@@ -193,6 +188,7 @@ impl Replica {
         }
         self.lease_at_cut_off = lease;
         if self.cx.is_broker(link) {
+            self.key_guard.on_disconnected();
             self.on_pair_session(false);
         }
         if !self.cx.live.is_empty() {
@@ -388,6 +384,9 @@ impl Replica {
         }
         let of_voter = self.cx.is_voter(claim.node.key);
         if ours {
+            if retained && !claim.is_online() && key == self.cx.endpoint.key {
+                self.key_guard.on_process_seen(incarnation);
+            }
             // A retained status needs no repair, because this node replaces it anyway. Bridged brokers may also forward
             // the status of one of its sessions to another.
             let is_live = self.cx.endpoint.incarnation == incarnation

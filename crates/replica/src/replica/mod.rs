@@ -45,6 +45,7 @@ use crate::interface::{
     Backlog, Config, Effect, Environment, Event, Input, StartError, TransferReason,
 };
 use crate::lease_policy::LeasePolicy;
+use crate::missing_writes::KeyGuard;
 use crate::pair::Pair;
 use crate::presence::PresenceEvent;
 use crate::presence::session_plan::SessionPlan;
@@ -69,6 +70,7 @@ pub struct Replica {
     backing: Backing,
     disk: Disk,
     duplicates: Duplicates,
+    key_guard: KeyGuard,
     lease_policy: LeasePolicy,
     /// `None` without a tiebreaker.
     pair: Option<Pair>,
@@ -135,6 +137,7 @@ impl Replica {
             backing: Backing::new(promise, config.replicas),
             disk: Disk::new(config.bounds.log_bytes),
             duplicates: Duplicates::default(),
+            key_guard: KeyGuard::default(),
             lease_policy: LeasePolicy::new(&config),
             pair,
             roll_call: RollCall::default(),
@@ -154,6 +157,7 @@ impl Replica {
             reported_troubles: Vec::new(),
         };
         replica.cx.endpoint.withhold_echoes();
+        replica.cx.lobby.evidence.is_ephemeral = replica.cx.storage.is_ephemeral();
         replica.inherit(config.bequest);
         Ok(replica)
     }
@@ -258,6 +262,9 @@ impl Replica {
     fn update_permissions(&mut self) {
         if self.cx.is_led() {
             self.cx.lobby.evidence.on_leader();
+            if self.cx.reaches_broker() {
+                self.key_guard.on_process_seen(self.cx.endpoint.incarnation);
+            }
         }
         self.follow_clock();
         self.with_split_brain(|split, node, nonces| {
@@ -276,6 +283,8 @@ impl Replica {
         self.send_requests();
         self.advance_reads_and_leases();
         self.maintain_node_list();
+        self.key_guard
+            .delete_if_settled(&mut self.cx, |key| self.split_brain.has_given_way(key));
         self.with_split_brain(|split, node, _| {
             split.propose_retirement(node);
             split.consider_rejoining(node);

@@ -238,7 +238,7 @@ impl Replica {
                 .effects
                 .push(Effect::Read(self.cx.endpoint.topics.leader())),
             Action::Propose(writes) => drop(self.cx.propose_own(Write::Own(writes))),
-            Action::TakeOver(event) => self.take_over(Event::Pair(event)),
+            Action::TakeOver(event) => self.take_over_for_pair(event),
             Action::SaveNotes(file) => self.cx.effects.push(Effect::SavePairNotes(file)),
             Action::Report(event) => self.cx.event(Event::Pair(event)),
             Action::StatusChanged => self.cx.event(Event::StatusChanged),

@@ -7,7 +7,7 @@ use protocol::wire::{Answer, Operation, Request, Write};
 use raft::{ReadId, Role};
 
 use crate::context::{Origin, Requester};
-use crate::interface::Effect;
+use crate::interface::{Effect, LeaderTask, TaskEnd};
 use crate::replica::Replica;
 use crate::server::Read;
 
@@ -85,6 +85,11 @@ impl Replica {
             && let Some(refusal) = self.split_brain.refusal_of_keys(&self.situation())
         {
             return Some(refusal);
+        }
+        if operation.uses_unreserved_keys()
+            && let Some(why) = self.key_guard.refusal(&self.cx)
+        {
+            return Some(Answer::NotYet(why));
         }
         let refusal = self.backing.refusal(&self.cx, operation);
         if let Some(refusal) = refusal.or_else(|| self.server.refusal(&self.cx, operation)) {
@@ -187,6 +192,20 @@ impl Replica {
         if let Some(leases) = self.server.take_expired(&self.cx) {
             let are_frozen = self.are_claims_frozen();
             self.server.end_leases(&mut self.cx, leases, are_frozen);
+        }
+    }
+
+    pub(super) fn begin_task(&mut self, task: LeaderTask) {
+        if self.cx.leads()
+            && task.work.uses_unreserved_keys()
+            && let Some(why) = self.key_guard.refusal(&self.cx)
+        {
+            let (token, end) = (task.token, TaskEnd::Refused(why));
+            return self.cx.effects.push(Effect::TaskDone { token, end });
+        }
+        let yields = self.yields();
+        if let Some(input) = self.server.begin_task(&mut self.cx, task, yields) {
+            self.consensus(input);
         }
     }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use protocol::wire::{ConsumerStatus, NodeFacts, NodeStatus, Problem, Prospects};
+use protocol::wire::{ConsumerStatus, NodeFacts, NodeReport, NodeStatus, Problem, Prospects};
 use raft::Term;
 
 use crate::presence::{ActiveNode, Condition};
@@ -52,7 +52,10 @@ impl Replica {
             status: self.status(),
             pair: self.pair_status(),
             direct_peers: self.cx.direct.peers.clone(),
-            report: Some(self.announcer.report(&self.cx, problems.collect())),
+            report: Some(NodeReport {
+                at_stake: self.at_stake(),
+                ..self.announcer.report(&self.cx, problems.collect())
+            }),
         }
     }
 

@@ -3,12 +3,13 @@
 use bytes::Bytes;
 use protocol::channel::endpoint::Publish;
 use protocol::name::Name;
-use protocol::wire::{Body, TakeOver, Write};
-use raft::LogPosition;
+use protocol::state::missing_writes::MissingWrites;
+use protocol::wire::{AtStake, Body, TakeOver, Write};
+use raft::{LogPosition, Raft};
 
 use crate::context::Phase;
-use crate::formation::evidence::Evidence;
 use crate::interface::{Effect, Event, Storage};
+use crate::missing_writes;
 use crate::pair::{Loss, PairEvent};
 use crate::replica::Replica;
 use crate::survivors::{Choice, awaited_by_newcomer};
@@ -17,18 +18,79 @@ use crate::trouble::Trouble;
 impl Replica {
     /// Carries out [`Input::TakeOver`](crate::Input::TakeOver). It does nothing unless the node waits for others.
     pub(super) fn order_take_over(&mut self) {
-        if self.cx.mode.is_elect() && self.cx.reaches_broker() {
+        self.accept_missing_writes();
+        let may_elect = self.cx.mode.is_elect() && self.cx.reaches_broker();
+        if may_elect {
             self.split_brain.forget_superior();
             if self.awaits_keys() {
                 // Other nodes wait for the same hint.
                 let cleared = Publish::retained(self.cx.endpoint.topics.leader(), Bytes::new());
                 self.cx.effects.push(Effect::Publish(cleared));
-                self.cx.lobby.evidence = Evidence::default();
+                self.cx.lobby.evidence.clear();
                 return;
             }
         }
-        let (incarnation, term) = (self.cx.endpoint.incarnation.0, self.cx.term());
-        self.on_take_over(TakeOver { incarnation, term });
+        let outage = self.no_quorum();
+        if outage.is_some() && may_elect {
+            if !self.is_best_survivor(true) {
+                return;
+            }
+            if let Some(Trouble::NoQuorum { missing, .. }) = &outage
+                && !self.situation().is_free_of_keys()
+            {
+                return self.take_over_for_pair(PairEvent::GoesAlone {
+                    peer: missing.join(", "),
+                    by: None,
+                });
+            }
+        }
+        self.with_pair(|pair, node, _| pair.on_order(node, outage.as_ref()));
+    }
+
+    /// Carries out an order from another process, unless it is late.
+    pub(super) fn on_take_over(&mut self, order: TakeOver) {
+        if order.incarnation == self.cx.endpoint.incarnation.0 && order.term == self.cx.term() {
+            self.order_take_over();
+        }
+    }
+
+    /// Has the leader serve user keys again, although they may lack writes.
+    fn accept_missing_writes(&mut self) {
+        if missing_writes::refusing(&self.cx.store).is_none() {
+            return;
+        }
+        if self.cx.leads() {
+            return self.key_guard.delete(&mut self.cx);
+        }
+        let leader = self.cx.raft.as_ref().and_then(Raft::leader);
+        let process = leader.and_then(|key| self.cx.endpoint.peers.incarnation(key));
+        if let Some((name, process)) = self.cx.leader().zip(process) {
+            let (incarnation, term) = (process.0, self.cx.term());
+            let order = Body::TakeOver(TakeOver { incarnation, term });
+            self.cx.endpoint.send_in_lobby(&name, &order);
+        }
+    }
+
+    /// What an order to take over would give up now, apart from the cases that the status of a pair shows.
+    pub(super) fn at_stake(&self) -> Option<AtStake> {
+        if let Some(record) = missing_writes::refusing(&self.cx.store).filter(|_| self.cx.is_led())
+        {
+            return Some(AtStake::WritesOf(record.nodes));
+        }
+        if !(self.cx.mode.is_elect() && self.cx.reaches_broker()) {
+            return None;
+        }
+        if self.awaits_keys() {
+            return Some(AtStake::AllKeys);
+        }
+        let superior = self.split_brain.superior();
+        match superior.filter(|_| !self.split_brain.has_foreign_nodes()) {
+            Some(leader) => Some(AtStake::WritesOf(vec![leader.to_string()])),
+            None if self.situation().cluster_has_keys() => self
+                .no_quorum()
+                .map(|_| AtStake::WritesOf(self.offline_voters())),
+            None => None,
+        }
     }
 
     /// Whether this node has no keys, and waits for the nodes that have them.
@@ -51,45 +113,32 @@ impl Replica {
                     .any(|peer| self.cx.presence.get(peer).is_some())
     }
 
-    pub(super) fn on_take_over(&mut self, order: TakeOver) {
-        let outage = self.no_quorum();
-        let is_meant =
-            order.incarnation == self.cx.endpoint.incarnation.0 && order.term == self.cx.term();
-        if is_meant && outage.is_some() && self.cx.mode.is_elect() && self.cx.reaches_broker() {
-            if !self.is_best_survivor(true) {
-                return;
-            }
-            if let Some(Trouble::NoQuorum { missing, .. }) = &outage
-                && !self.situation().is_free_of_keys()
-            {
-                return self.take_over(Event::Pair(PairEvent::GoesAlone {
-                    peer: missing.join(", "),
-                    by: None,
-                }));
-            }
-        }
-        self.with_pair(|pair, node, _| pair.on_order(node, order, outage.as_ref()));
-    }
-
-    /// The end of this node's log, if it has keys and could take over.
+    /// The end of this node's log, if it has keys and no leader.
     pub(super) fn log_end_as_survivor(&self) -> Option<LogPosition> {
         let raft = self.cx.raft.as_ref()?;
-        let could = self.cx.mode.is_elect()
-            && !self.cx.is_led()
-            && !self.cx.witness
-            && !self.situation().is_free_of_keys();
+        let could = !self.cx.is_led() && !self.cx.witness && !self.situation().is_free_of_keys();
         could.then(|| raft.last())
+    }
+
+    /// Asks the online nodes where their logs end. Returns whether all have answered, except for `ignored`.
+    fn ask_for_logs(&mut self, ignored: Option<&Name>) -> bool {
+        let mut unanswered = self.survivors.unanswered(&self.cx, self.backing.census());
+        unanswered.retain(|name, _| Some(name) != ignored);
+        for (name, key) in &unanswered {
+            self.send_hello(name, *key, true);
+        }
+        unanswered.is_empty()
     }
 
     /// Returns whether this node should take over. Otherwise it asks the nodes that have not answered or, if `forwards`
     /// is set, passes the order to the node with the newest log.
     fn is_best_survivor(&mut self, forwards: bool) -> bool {
-        let unanswered = self.survivors.unanswered(&self.cx, self.backing.census());
-        for (name, key) in &unanswered {
-            self.send_hello(name, *key, true);
-        }
-        let choice = match unanswered.is_empty() {
-            true => self.survivors.choose(&self.cx, self.log_end_as_survivor()),
+        let choice = match self.ask_for_logs(None) {
+            true => {
+                let counts = |key| !self.split_brain.has_older_keys(key);
+                self.survivors
+                    .choose(&self.cx, self.log_end_as_survivor(), counts)
+            }
             false => Choice::Nobody,
         };
         if let (Choice::Other(name, order), true) = (&choice, forwards) {
@@ -150,30 +199,62 @@ impl Replica {
             self.cx.event(Event::HoldersEnded { keeps_keys: false });
             return self.order_take_over();
         }
-        self.take_over(Event::HoldersEnded { keeps_keys: true });
+        self.take_over(
+            Event::HoldersEnded { keeps_keys: true },
+            Some(MissingWrites::delete()),
+        );
     }
 
-    /// Takes over from a peer that is back without its data, unless this node is unable to work.
+    /// Takes over from a peer that is back without its data, unless this node is unable to work or hears a newer log.
     pub(super) fn outlast(&mut self, peer: &Name, loss: Loss) {
-        if !self.steering.is_leaving() && !self.disk.is_hung() && !self.is_fencing() {
-            let peer = peer.to_string();
-            self.take_over(Event::Pair(PairEvent::Outlasts { peer, loss }));
+        let is_able = !self.steering.is_leaving() && !self.disk.is_hung() && !self.is_fencing();
+        if !is_able || !self.ask_for_logs(Some(peer)) {
+            return;
         }
+        let peer_key = self.cx.presence.get(peer).map(|it| it.key);
+        let counts = |key| Some(key) != peer_key && !self.split_brain.has_older_keys(key);
+        let own_end = self.cx.raft.as_ref().map(Raft::last).unwrap_or_default();
+        if self.survivors.hears_newer(own_end, counts) {
+            return;
+        }
+        let write = match self.survivors.is_ephemeral(&self.cx, peer.as_str()) {
+            Some(true) => Some(MissingWrites::delete()),
+            _ => (self.key_guard.before_lost_disk(&self.situation(), peer)).map(|it| it.store()),
+        };
+        let peer = peer.to_string();
+        self.take_over(Event::Pair(PairEvent::Outlasts { peer, loss }), write);
+    }
+
+    /// Takes over after a silence, or on an order. An order accepts the loss of the other nodes' writes.
+    pub(super) fn take_over_for_pair(&mut self, event: PairEvent) {
+        let write = match event {
+            PairEvent::TakesOver { .. } => {
+                let record = self.key_guard.before_silent_peer(&self.situation());
+                record.map(|it| it.store())
+            }
+            _ => Some(MissingWrites::delete()),
+        };
+        self.take_over(Event::Pair(event), write);
     }
 
     /// Continues as the only voter, above all terms and tokens that the others can have reached, and reports `event`.
-    pub(super) fn take_over(&mut self, event: Event) {
+    /// `write` stores or deletes the record of missing writes.
+    fn take_over(&mut self, event: Event, write: Option<Write>) {
         let floor = self.with_split_brain(|split, node, _| split.on_take_over(node));
         self.skipped_tokens = floor;
         self.with_pair(|pair, node, _| pair.on_take_over(node, floor));
         // The last node of `elect` that has the keys need not be a member.
         let is_survivor = self.log_end_as_survivor().is_some() && self.cx.reaches_broker();
-        // The floor ranks this history above the other, so no crash may separate it from the take-over.
+        // The floor and the record rank this history, so no crash may separate them from the take-over.
         let can_raise = self.cx.all_that_answered_speak(Write::RAISE_VERSION);
+        let writes = can_raise
+            .then(|| Write::raise_tokens_after_fork(floor))
+            .into_iter()
+            .chain(write);
         let input = raft::Input::TakeOver {
             above: self.split_brain.take_over_term(&self.situation()),
             name: is_survivor.then(|| self.cx.endpoint.name.to_string()),
-            command: can_raise.then(|| self.cx.own_command(Write::raise_tokens_after_fork(floor))),
+            commands: writes.map(|it| self.cx.own_command(it)).collect(),
         };
         self.go_alone(input, event);
     }

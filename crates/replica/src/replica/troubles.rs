@@ -9,6 +9,7 @@ use raft::Time;
 use crate::context::Phase;
 use crate::duplicates::wiped;
 use crate::interface::Event;
+use crate::missing_writes;
 use crate::pair::Pair;
 use crate::replica::Replica;
 use crate::trouble::Trouble;
@@ -52,6 +53,7 @@ impl Replica {
             .map(|since| for_library(self.describe_outage(since)))
             .into_iter();
         troubles
+            .chain(missing_writes::trouble(&self.cx))
             .chain(self.backing.census().and_then(|it| it.trouble()))
             .chain((self.cx.lobby.standing_trouble().cloned()).or_else(|| self.unrouted_prefix()))
             .chain(self.duplicates.same_id_trouble())
@@ -101,12 +103,14 @@ impl Replica {
         Some(self.describe_outage(since))
     }
 
+    pub(super) fn offline_voters(&self) -> Vec<String> {
+        let mut voters = self.cx.voters();
+        voters.retain(|key, name| !self.cx.reaches(*key, name));
+        voters.into_values().collect()
+    }
+
     fn describe_outage(&self, since: Time) -> Trouble {
-        let voters = self.cx.voters();
-        let missing = voters
-            .iter()
-            .filter(|(key, name)| !self.cx.reaches(**key, name));
-        let missing: Vec<String> = missing.map(|(_, name)| name.clone()).collect();
+        let (voters, missing) = (self.cx.voters(), self.offline_voters());
         let since = self.cx.unix_seconds(since);
         self.ask_pair(|pair, node| pair.undecided(node, &missing, since))
             .unwrap_or(Trouble::NoQuorum {

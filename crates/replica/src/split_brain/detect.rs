@@ -222,6 +222,7 @@ impl SplitBrain {
         Credentials {
             is_led: node.is_led,
             is_older_build: false,
+            keys: is_fork.then(|| node.keys_report(speaker, None)).flatten(),
             pair_token_floor: node.pair_token_floor(),
             pairings: is_fork.then(|| node.pairings()),
             is_recovered_from_other: ours.is_recovered_from(theirs),

@@ -22,6 +22,7 @@ use std::time::Duration;
 
 use protocol::channel::keys::Nonces;
 use protocol::name::Name;
+use protocol::state::reserved::MISSING_WRITES;
 use protocol::state::tokens::{Floors, INDEX_RAISE, Told};
 use protocol::wire::{Answer, Report, Write};
 use raft::{Index, NodeKey, Raft, Term, Time};
@@ -150,6 +151,10 @@ impl SplitBrain {
             report.active_members = announced.active_members;
             report.token_floor = node.pair_token_floor().filter(|_| state.is_fork);
             report.pairings = report.token_floor.map(|_| node.pairings());
+            report.keys = state
+                .is_fork
+                .then(|| node.keys_report(to, Some(state)))
+                .flatten();
             report.forked_from = state.is_fork.then_some(state.incarnation.0.into());
         }
         report
@@ -163,7 +168,9 @@ impl SplitBrain {
         state: &ForeignClusterState,
     ) -> Announced {
         // Not even while it restarts does a node of a pair give way against an operator's choice, or before it.
-        let may_echo = state.rank.by_operator().is_none_or(Ordering::is_lt);
+        // Newer keys are no such choice: while their history has no leader, the other one may do the work.
+        let may_echo = state.rank.by_operator().is_none_or(Ordering::is_lt)
+            || state.rank.by_keys().is_some() && !node.is_led;
         Announced {
             leads: node.leads(),
             is_led: node.is_led,
@@ -180,6 +187,8 @@ impl SplitBrain {
             knows_founder: self.knows_founder(node, state.newcomer.clone(), key)
                 && self.may_displace(node, state.has_keys),
             token_floor: node.store.token_floor(),
+            may_lack_writes: node.store.pair(MISSING_WRITES).is_some(),
+            gives_way: node.queued_proposals == 0 && node.gives_way_to(key, state),
         }
     }
 

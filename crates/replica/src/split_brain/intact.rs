@@ -8,6 +8,9 @@
 //! | another node id, and no more of the log than this node has; or a cluster that it founded and is alone in | a new disk |
 //! | the peer's node id, and a log that ends before an entry that needed its vote | an old image |
 //! | the peer's node id, and another history, which it leads without having taken over | an old image |
+//! | another node id, while a history with older keys has a leader | a new disk |
+//!
+//! The node still leaves the take-over to any online node with a newer log (`replica/take_over.rs`).
 //!
 //! Claims that such a machine has granted meanwhile are ended by the handshake, like those of any other history.
 
@@ -31,10 +34,12 @@ const PATIENCE_COMMITS: u32 = 4;
 const ASK_INTERVAL: Duration = Duration::from_secs(1);
 
 impl Situation<'_> {
-    /// For a node of a pair: the other voter, without which it cannot lead. No third machine is a member.
+    /// For a node of a pair: the other voter, without which it cannot lead. Any third member is online.
     pub(super) fn needed_peer(&self) -> Option<(Name, NodeKey)> {
         let configuration = self.pair_skipped_tokens.and(self.raft)?.configuration();
-        let (key, peer) = needed_peer(configuration, self.key)?;
+        // Without keys, the nodes have no reason to prefer this cluster to a new one.
+        let is_heard = |key, member: &str| self.reaches(key, member) && !self.is_free_of_keys();
+        let (key, peer) = needed_peer(configuration, self.key, is_heard)?;
         Some((name(peer)?, key))
     }
 
@@ -116,7 +121,10 @@ impl SplitBrain {
         };
         let is_overdue = node.now >= overdue_at && node.bearer_of(from) == Some(key);
         let fork = self.others.state(key).filter(|state| state.is_fork);
+        let hears_older_keys =
+            (self.others.leaders()).any(|(_, it)| it.rank.by_keys() == Some(Ordering::Greater));
         let loss = match fork {
+            _ if key != peer && hears_older_keys => is_overdue.then_some(Loss::NewDisk),
             Some(fork) => {
                 let has_taken_over = fork.rank.by_operator() == Some(Ordering::Less);
                 let leads_alone = report.leads && report.active_members == 1;

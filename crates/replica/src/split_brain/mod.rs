@@ -18,6 +18,7 @@
 //!   time while they cannot hear each other.
 //! - `intact.rs` lets one node of a pair take over when its peer returns with a new disk or an old
 //!   image.
+//! - `keys.rs` lets the history with the newer user keys win over a take-over that may lack writes.
 //! - `terms.rs` keeps a leader's term above those of clusters and histories that it has never met.
 //!
 //! [`SplitBrain`] reads the node's state from a [`Situation`] and returns [`Action`]s, which
@@ -28,6 +29,7 @@ mod detect;
 mod handshake;
 mod history;
 mod intact;
+mod keys;
 mod others;
 mod rank;
 mod refound;

@@ -138,6 +138,8 @@ pub(super) struct Announced {
     pub(super) echo: Option<u64>,
     pub(super) knows_founder: bool,
     pub(super) token_floor: u64,
+    pub(super) may_lack_writes: bool,
+    pub(super) gives_way: bool,
 }
 
 impl Others {

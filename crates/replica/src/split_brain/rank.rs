@@ -3,8 +3,10 @@
 
 use std::cmp::Ordering;
 
-use protocol::wire::{Formation, Hello, Report};
+use protocol::wire::{Formation, Hello, KeysReport, Report};
 use raft::{NodeKey, Term};
+
+use super::keys;
 
 /// The term of a cluster's first leader, unless that has followed the clock.
 const FIRST_TERM: Term = Term(2);
@@ -20,6 +22,8 @@ pub(super) struct Rank {
 /// The rules, in the order in which they are tried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Rule {
+    /// Of two histories of a pair, one of which may lack writes, the one with the newer user keys.
+    Keys,
     /// Of two histories of a pair, the one with the higher floor of tokens has taken over. Else the one that was a pair
     /// less often is an old image. Else an operator has yet to choose.
     Operator,
@@ -51,7 +55,12 @@ impl Rank {
 
     /// For two histories of a pair: whether ours is chosen, neither, or the other.
     pub(super) fn by_operator(self) -> Option<Ordering> {
-        (self.rule == Rule::Operator).then_some(self.order)
+        matches!(self.rule, Rule::Keys | Rule::Operator).then_some(self.order)
+    }
+
+    /// The same, if the user keys have decided.
+    pub(super) fn by_keys(self) -> Option<Ordering> {
+        (self.rule == Rule::Keys).then_some(self.order)
     }
 }
 
@@ -61,6 +70,7 @@ pub(super) struct Credentials {
     pub(super) is_led: bool,
     /// Its hellos have no report.
     pub(super) is_older_build: bool,
+    pub(super) keys: Option<KeysReport>,
     pub(super) pair_token_floor: Option<u64>,
     pub(super) pairings: Option<u64>,
     pub(super) is_recovered_from_other: bool,
@@ -92,6 +102,7 @@ impl Credentials {
         Credentials {
             is_led: report.is_led,
             is_older_build: hello.report.is_none(),
+            keys: report.keys,
             pair_token_floor: report.token_floor,
             pairings: report.pairings,
             is_recovered_from_other: theirs.is_recovered_from(ours),
@@ -131,6 +142,12 @@ fn order_in_pair(ours: &Credentials, theirs: &Credentials) -> Option<Ordering> {
 
 /// Ranks our cluster by the first rule that tells it from the other. `is_fork`: they are two histories of one cluster.
 pub(super) fn rank(ours: &Credentials, theirs: &Credentials, is_fork: bool) -> Rank {
+    if let (Some(ours), Some(theirs)) = (ours.keys, theirs.keys)
+        && let Some(order) = keys::order(ours, theirs)
+    {
+        let rule = Rule::Keys;
+        return Rank { order, rule };
+    }
     if is_fork && let Some(order) = order_in_pair(ours, theirs) {
         let rule = Rule::Operator;
         return Rank { order, rule };

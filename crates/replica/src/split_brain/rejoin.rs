@@ -1,7 +1,7 @@
 //! A node of a pair whose history has lost to a take-over leaves that history, and joins its peer as a new node.
 //!
 //! Unlike a cluster that retires (`retire.rs`), it may hold writes of users. So its state is kept as a snapshot for the
-//! operator first. An old image and a new disk always do this. Any other node needs `--take-over-after` or `refound`.
+//! operator first. An old image, a new disk and a node with older keys always do this. Any other node needs `--take-over-after` or `refound`.
 //! Otherwise an operator has caused the take-over, and decides about the other node too.
 
 use std::cmp::Ordering;
@@ -18,9 +18,13 @@ impl SplitBrain {
         if (node.pair_skipped_tokens.is_none() && !node.rejoins) || self.is_retiring() {
             return;
         }
-        let is_winner = |state| has_won(state, node) && has_risen_above(state, node);
-        let winner = self.others.leaders().find(|(_, state)| is_winner(state));
-        self.rejoin(node, winner.map(|(name, _)| name.clone()));
+        let winner = self.others.all().find(|(_, key, state)| {
+            let is_awaited = state.report.keys.is_some_and(|it| it.awaits_receiver)
+                && node.gives_way_to(*key, state);
+            let leads = (self.others.leader_of(state.cluster)).is_some_and(|(it, _)| it == *key);
+            leads && has_won(state, node) && has_risen_above(state, node) && !is_awaited
+        });
+        self.rejoin(node, winner.map(|(name, ..)| name.clone()));
     }
 
     /// Leaves a cluster of ephemeral nodes whose other members have ended, for one that has stored keys since.
@@ -52,7 +56,10 @@ pub(super) fn heals_by_itself(fork: &ForeignClusterState, node: &Situation<'_>) 
         Some(Ordering::Greater) => {
             let is_older = |pairings| pairings < node.pairings();
             let has_no_peer = report.members == 1 && node.member_count() > 1;
-            node.rejoins || has_no_peer || report.pairings.is_some_and(is_older)
+            node.rejoins
+                || fork.rank.by_keys().is_some()
+                || has_no_peer
+                || report.pairings.is_some_and(is_older)
         }
     }
 }
@@ -68,7 +75,8 @@ fn has_won(state: &ForeignClusterState, node: &Situation<'_>) -> bool {
             && !node.is_free_of_keys();
     }
     let is_image = || has_no_peer || report.pairings > Some(node.pairings());
-    state.rank.by_operator() == Some(Ordering::Less) && (node.rejoins || is_image())
+    state.rank.by_operator() == Some(Ordering::Less)
+        && (node.rejoins || state.rank.by_keys().is_some() || is_image())
 }
 
 /// Whether the other history has stored its take-over, and tokens and a term above this node's. Until then a restart

@@ -5,15 +5,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use protocol::state::NODES;
-use protocol::state::reserved::{PAIRED, RETIRED, TOKEN_CLOCK, TOKEN_FLOOR};
+use protocol::state::reserved::{MISSING_WRITES, PAIRED, RETIRED, TOKEN_CLOCK, TOKEN_FLOOR};
 use protocol::state::store::Store;
 use protocol::wire::command;
-use raft::{LogPosition, Payload, Raft};
+use raft::{LogPosition, NodeKey, Payload, Raft};
 
 use crate::service_records::ServiceRecords;
 
 /// Keys that a cluster keeps about itself. Its end deletes them, since older releases take them for a reason to stay.
-pub(super) const BOOKKEEPING: [&[u8]; 2] = [PAIRED, TOKEN_CLOCK];
+pub(super) const BOOKKEEPING: [&[u8]; 3] = [PAIRED, TOKEN_CLOCK, MISSING_WRITES];
 
 /// Whether a state holds nothing but the list of nodes.
 fn holds_only_presence(store: &Store) -> bool {
@@ -50,6 +50,8 @@ pub(super) struct LogSummary {
     pub(super) token_floor: u64,
     pub(super) pairings: u64,
     pub(super) has_stopped_service: bool,
+    /// If the state may lack writes: the node whose return would show that, if there is one.
+    pub(super) missing_peer: Option<Option<NodeKey>>,
 }
 
 impl LogSummary {
@@ -61,6 +63,7 @@ impl LogSummary {
             token_floor: store.token_floor(),
             pairings: store.pairings(),
             has_stopped_service: (services.has_stopped_service)(store),
+            missing_peer: store.missing_writes().map(|it| it.peer),
             is_free_of_keys: store.is_free_of_user_keys(),
             longest_lease: Duration::from_millis(longest.unwrap_or(0)),
         }

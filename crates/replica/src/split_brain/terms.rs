@@ -41,7 +41,10 @@ impl SplitBrain {
         let Some(clock) = self.clock_at_lead(node).filter(|_| !is_current) else {
             return Term(0);
         };
-        let is_listening = self.contact.as_ref().is_some_and(|it| it.is_listening(node));
+        let is_listening = self
+            .contact
+            .as_ref()
+            .is_some_and(|it| it.is_listening(node));
         if node.leads() && is_listening && node.term().0 + TOLERANCE < clock.term().0 {
             self.on_told(0, Term(clock.term().0 - TOLERANCE));
         }
@@ -51,7 +54,9 @@ impl SplitBrain {
     /// The term above which this node takes over.
     pub(crate) fn take_over_term(&self, node: &Situation<'_>) -> Term {
         let known = self.highest_known(node).term.max(node.term());
-        let by_clock = self.clock_at_lead(node).and_then(|it| it.highest_term(known));
+        let by_clock = self
+            .clock_at_lead(node)
+            .and_then(|it| it.highest_term(known));
         by_clock.unwrap_or_else(|| {
             let since_tie = node.logged_state().term_since_tie(node.term(), node.clock);
             term_after_take_over(since_tie.max(known))

@@ -69,7 +69,7 @@ impl Survivors {
     }
 
     /// Whether a node's directory ends with it; `None` if that is unknown.
-    fn is_ephemeral(&self, cx: &Context, name: &str) -> Option<bool> {
+    pub(crate) fn is_ephemeral(&self, cx: &Context, name: &str) -> Option<bool> {
         match cx.storage {
             Storage::Ephemeral => Some(true),
             own if name == cx.endpoint.name.as_str() => Some(own.is_ephemeral()),

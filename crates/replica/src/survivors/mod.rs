@@ -9,7 +9,7 @@ mod holders;
 
 pub(crate) use holders::awaited_by_newcomer;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use protocol::channel::keys::Incarnation;
@@ -38,7 +38,8 @@ struct Round {
     asked_at: Time,
     /// `None` for a node that cannot take over.
     answers: BTreeMap<NodeKey, Option<Survivor>>,
-    has_leader: bool,
+    /// The nodes that have answered as leaders.
+    leaders: BTreeSet<NodeKey>,
 }
 
 struct Survivor {
@@ -58,6 +59,23 @@ pub(crate) enum Choice {
 }
 
 impl Survivors {
+    /// Whether a node that counts has answered that it leads, or that its log ends after `own_end`.
+    pub(crate) fn hears_newer(
+        &self,
+        own_end: LogPosition,
+        counts: impl Fn(NodeKey) -> bool,
+    ) -> bool {
+        self.round.as_ref().is_some_and(|round| {
+            let is_newer = |it: &Survivor| !own_end.is_up_to_date_with(it.log_end);
+            let answers = round.answers.iter();
+            let newer = answers.filter(|(_, it)| it.as_ref().is_some_and(is_newer));
+            newer
+                .map(|(key, _)| key)
+                .chain(&round.leaders)
+                .any(|key| counts(*key))
+        })
+    }
+
     /// Records where the sender's log ends, if a round is under way.
     pub(crate) fn on_hello(
         &mut self,
@@ -74,7 +92,9 @@ impl Survivors {
             .report
             .as_ref()
             .filter(|_| !hello.is_foreign_to(cx.lobby.formation()));
-        round.has_leader |= report.is_some_and(|it| it.leads);
+        if report.is_some_and(|it| it.leads) {
+            round.leaders.insert(key);
+        }
         let survivor = report.and_then(|report| {
             let order = TakeOver {
                 incarnation: incarnation.0,
@@ -103,7 +123,7 @@ impl Survivors {
         let round = self.round.get_or_insert(Round {
             asked_at: now,
             answers: BTreeMap::new(),
-            has_leader: false,
+            leaders: BTreeSet::new(),
         });
         let online = cx.presence.active().filter(|node| node.role != OBSERVER);
         // After a partition of the broker, presence may have missed some.
@@ -119,9 +139,16 @@ impl Survivors {
             .collect()
     }
 
-    /// Chooses the node with the newest log from the answers. `own_end` is `None` if this node cannot take over.
-    pub(crate) fn choose(&self, cx: &Context, own_end: Option<LogPosition>) -> Choice {
-        let Some(round) = self.round.as_ref().filter(|it| !it.has_leader) else {
+    /// Chooses the node with the newest log from the answers that count. `own_end` is `None` if this node cannot take
+    /// over.
+    pub(crate) fn choose(
+        &self,
+        cx: &Context,
+        own_end: Option<LogPosition>,
+        counts: impl Fn(NodeKey) -> bool,
+    ) -> Choice {
+        let has_no_leader = |round: &&Round| !round.leaders.iter().any(|key| counts(*key));
+        let Some(round) = self.round.as_ref().filter(has_no_leader) else {
             return Choice::Nobody;
         };
         let rank = |end: LogPosition, key: NodeKey| (end.term, end.index, key);
@@ -129,6 +156,7 @@ impl Survivors {
         let others = round
             .answers
             .iter()
+            .filter(|(key, _)| counts(**key))
             .filter_map(|(key, it)| Some((rank(it.as_ref()?.log_end, *key), it.as_ref()?)));
         let better = others
             .filter(|(rank, _)| Some(*rank) > own)
@@ -174,7 +202,9 @@ mod tests {
         };
         survivors.on_hello(&cx, None, &b.name, (b.key, b.incarnation), &hello);
         assert!(survivors.unanswered(&cx, None).is_empty());
-        assert!(matches!(survivors.choose(&cx, end(4)), Choice::Other(name, _) if name == b.name));
-        assert_eq!(survivors.choose(&cx, end(6)), Choice::ThisNode);
+        assert!(
+            matches!(survivors.choose(&cx, end(4), |_| true), Choice::Other(name, _) if name == b.name)
+        );
+        assert_eq!(survivors.choose(&cx, end(6), |_| true), Choice::ThisNode);
     }
 }

@@ -215,7 +215,7 @@ fn a_crowd_that_may_not_found_leaves_it_to_the_largest_name() {
 }
 
 #[test]
-fn a_crowd_waits_for_stored_keys_until_their_holder_is_back_empty() {
+fn a_crowd_waits_for_stored_keys_until_a_node_is_told_to_take_over() {
     let mut site = Site::new(0, FAST, elect);
     site.fleet.start("z");
     site.fleet.first_leader(8_000);
@@ -231,6 +231,10 @@ fn a_crowd_waits_for_stored_keys_until_their_holder_is_back_empty() {
         );
     }
     site.fleet.start("z");
+    site.fleet.run(5);
+    assert!(site.fleet.leaders().is_empty());
+    let holder = super::world::name("z");
+    site.fleet.world.step(&holder, vec![crate::Input::TakeOver]);
     site.settle("the new start");
 }
 

@@ -141,6 +141,7 @@ fn hello(holds: Holds) -> Body {
         witness: false,
         auto: false,
         standing: None,
+        keys_on: Vec::new(),
         report: None,
     })
 }
@@ -1065,6 +1066,7 @@ fn a_status_with_a_report() {
             peers: vec![path],
             misses_flag: false,
         }),
+        at_stake: None,
     };
     let body = Body::Status(
         node_status(),
@@ -1125,6 +1127,8 @@ fn frames_about_other_clusters() {
             pairings: None,
             log_end: None,
             may_work: None,
+            has_first_leader: false,
+            keys: None,
             lacks: None,
             forked_from: Some([9; 16].into()),
         }));

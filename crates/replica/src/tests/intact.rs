@@ -80,11 +80,18 @@ fn losses(plant: &Plant, who: &str) -> Vec<Loss> {
         .collect()
 }
 
-/// The program runs once, in the history of `b`, which takes writes.
+/// The program runs once, in the history of `b`. If that has keys, it takes writes only on an order, since the broker has
+/// lost its power too.
 #[track_caller]
 fn assert_b_goes_on(plant: &mut Plant, disk_of_b: &Disk) {
     assert_eq!(plant.disk("b").config.key, disk_of_b.config.key);
     let runner = plant.sole_runner();
+    let has_keys = plant.world.node("b").replica.store().has_keys();
+    let refuses = |who| plant.trouble(who).contains("neither read nor written");
+    let has_taken_over = !losses(plant, "b").is_empty();
+    assert_eq!(refuses("a") || refuses("b"), has_keys && has_taken_over);
+    plant.world.step(&name("b"), vec![Input::TakeOver]);
+    plant.run(SECOND);
     plant.put("b", "after");
     assert!(plant.holds(&runner, "after"), "{runner}");
 }

@@ -254,6 +254,7 @@ fn other_lies() {
             witness: true,
             auto: false,
             standing: None,
+            keys_on: Vec::new(),
             report: Some(Box::new(protocol::wire::Report {
                 leads: true,
                 is_led: true,

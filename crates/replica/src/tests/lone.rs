@@ -6,7 +6,9 @@ use bytes::Bytes;
 use testsize::sample;
 
 use super::plant::{Plant, SECOND};
-use super::take_over::{AFTER, FAILOVER, assert_whole, b_alone, pair, pair_with, take_overs};
+use super::take_over::{
+    AFTER, FAILOVER, a_takes_over_for_good, assert_whole, b_alone, pair, pair_with, take_overs,
+};
 use super::world::{HOP, cluster_key, name};
 use crate::{Input, Interest, Name, PairStatus, Store, Tiebreaker};
 
@@ -123,8 +125,8 @@ fn a_node_yields_only_once_a_restart_would_find_no_permit() {
     let mut plant = b_alone_in_a_boot();
     plant.may_overlap = true;
     plant.world.deaf_to = vec![("a", "b"), ("b", "a")];
-    plant.boot("a");
-    plant.run(AFTER + FAILOVER);
+    let intact = plant.disk("a");
+    a_takes_over_for_good(&mut plant, intact);
     plant.stop_programs();
     plant.run(FAILOVER);
     plant.world.nodes.get_mut(&name("b")).unwrap().has_full_disk = true;

@@ -33,6 +33,7 @@ mod lone;
 mod meeting;
 mod metrics;
 mod mishaps;
+mod missing_writes;
 mod named_work;
 mod new_disks;
 mod newcomers;

@@ -76,6 +76,7 @@ fn a_cluster_from_a_start_with_the_wrong_disk_yields_to_the_right_disk() {
     let mut fleet = Fleet::with_a_key(&["a"]);
     fleet.world.kill("a");
     let right = fleet.world.nodes.remove(&name("a")).unwrap();
+    fleet.world.forget_retained();
     fleet.start("a");
     fleet.first_leader(8_000);
     fleet.start("b");
@@ -91,13 +92,8 @@ fn a_cluster_from_a_start_with_the_wrong_disk_yields_to_the_right_disk() {
 }
 
 #[test]
-fn no_node_waits_for_keys_that_are_gone() {
+fn no_node_waits_for_keys_that_were_deleted() {
     let mut fleet = Fleet::with_a_key(&THREE);
-    fleet.kill_all(&THREE);
-    THREE.iter().for_each(|who| fleet.start(who));
-    fleet.first_leader(8_000);
-
-    fleet.put("b", "door").unwrap();
     let delete = Operation::Write(Write::Delete { key: "door".into() });
     fleet.world.ask("b", delete, SECOND).unwrap();
     fleet.run(2);

@@ -211,7 +211,7 @@ fn keys_on_a_disk_are_waited_for_until_the_program_declares_it_ephemeral() {
 fn the_last_copy_continues_once_all_replicas_are_online() {
     for new in [["d", "e"], ["a", "b"]] {
         let mut fleet = with_a_key(in_containers);
-        let term = fleet.world.node("c").replica.term();
+        fleet.world.unix_time = Some(1_800_000_000 * SECOND);
         OLD[..2].iter().for_each(|who| fleet.world.vanish(who));
         fleet.start(new[0]);
         fleet.assert_waits("c");
@@ -219,6 +219,7 @@ fn the_last_copy_continues_once_all_replicas_are_online() {
         fleet.first_leader(10_000);
         fleet.run(2);
         assert_eq!(fleet.has(new[1], "door"), Ok(true));
-        assert!(fleet.world.node("c").replica.term().0 < term.0 + 100);
+        let clock = fleet.world.wall_clock().and_then(crate::WallClock::of);
+        assert!(fleet.world.node("c").replica.term().0 < clock.unwrap().term().0 + 3);
     }
 }

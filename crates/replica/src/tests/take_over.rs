@@ -70,6 +70,14 @@ pub(super) fn take_overs(plant: &Plant, who: &str) -> usize {
         .count()
 }
 
+/// `a` boots, and takes over by time. An operator then accepts that it lacks the writes of `b`.
+pub(super) fn a_takes_over_for_good(plant: &mut Plant, disk: Disk) {
+    plant.boot_from(disk);
+    plant.run(AFTER + FAILOVER);
+    plant.world.step(&name("a"), vec![Input::TakeOver]);
+    plant.run(SECOND);
+}
+
 /// The machine's link is dead, and its session seems to last.
 fn cut_off(plant: &mut Plant, who: &'static str) {
     plant.world.deaf_to = vec![("a", "b"), ("b", "a"), (who, who)];
@@ -106,8 +114,8 @@ fn after_a_power_cut_the_machine_that_returns_goes_on_and_the_other_joins_it_lat
 fn writes_that_only_the_peer_had_are_kept_and_the_pair_becomes_whole() {
     let mut plant = b_alone();
     plant.kill("b");
-    plant.boot("a");
-    plant.run(AFTER + FAILOVER);
+    let intact = plant.disk("a");
+    a_takes_over_for_good(&mut plant, intact);
     assert_eq!(plant.sole_runner(), "a");
     assert!(plant.holds("a", "newest files on b"), "the broker tells");
     let starts = plant.starts.len();
@@ -158,8 +166,8 @@ fn a_write_that_the_peer_acknowledged_in_its_last_moment_is_kept() {
             let entries = &mut disk.durable.entries;
             entries.truncate(entries.iter().rposition(is_configuration).unwrap() + 1);
         }
-        plant.boot("a");
-        plant.run(AFTER + FAILOVER);
+        let intact = plant.disk("a");
+        a_takes_over_for_good(&mut plant, intact);
         assert_b_sets_its_write_aside(&mut plant, disk);
     }
 }
@@ -179,8 +187,7 @@ fn a_sole_voter_takes_no_snapshot_of_a_peer_that_has_taken_over() {
         small.config.bounds.log_bytes,
         small.config.raft.trailing_entries,
     ) = (500, 0);
-    plant.boot_from(small);
-    plant.run(AFTER + FAILOVER);
+    a_takes_over_for_good(&mut plant, small);
     let last = disk.durable.entries.last_mut().unwrap();
     let compacted = |plant: &Plant| plant.world.node("a").replica.raft().map(Raft::first_index);
     while compacted(&plant) <= Some(last.index) {
@@ -222,8 +229,8 @@ fn the_status_of_a_former_node_id_delays_no_claim() {
 fn a_take_over_stands_if_its_machine_fails_before_the_peer_has_joined() {
     let mut plant = b_alone();
     plant.kill("b");
-    plant.boot("a");
-    plant.run(AFTER + FAILOVER);
+    let intact = plant.disk("a");
+    a_takes_over_for_good(&mut plant, intact);
     plant.boot("b");
     plant.run(3 * SECOND);
     assert!(plant.trouble("b").contains("different histories"));
@@ -409,8 +416,8 @@ fn a_node_that_has_yielded_needs_a_new_permit() {
     let mut plant = b_alone();
     plant.may_overlap = true;
     plant.world.deaf_to = vec![("a", "b"), ("b", "a")];
-    plant.boot("a");
-    plant.run(AFTER + FAILOVER);
+    let intact = plant.disk("a");
+    a_takes_over_for_good(&mut plant, intact);
     assert_eq!(plant.running(), ["a", "b"]);
     plant.world.deaf_to.clear();
     plant.run(3 * SECOND);

@@ -188,3 +188,53 @@ fn the_later_of_two_take_overs_has_the_higher_floor_and_term() {
         }
     }
 }
+
+fn leader_token(plant: &Plant) -> u64 {
+    let leader = plant.world.leader().expect("a leader");
+    let lease = plant.world.nodes[&leader].replica.lease();
+    lease.expect("it is exclusive").epoch.token().0
+}
+
+#[test]
+fn the_clock_alone_keeps_the_tokens_of_leaders_and_claims_growing() {
+    let mut plant = plant(&["a", "b"], Some(TODAY));
+    let mut tokens = Vec::new();
+    let mut check = |plant: &Plant| {
+        plant.sole_runner();
+        tokens.push(leader_token(plant));
+        assert!(tokens.is_sorted_by(|a, b| a < b), "{tokens:?}");
+    };
+    check(&plant);
+    let image = plant.disk("a");
+
+    restart(&mut plant, &["a"]);
+    plant.world.step(&name("a"), vec![Input::TakeOver]);
+    plant.run(25 * SECOND);
+    check(&plant);
+
+    let restored = plant.recovered(&image);
+    start_again(&mut plant, std::slice::from_ref(&restored));
+    check(&plant);
+    for _ in 0..3 {
+        restart(&mut plant, &["a"]);
+        check(&plant);
+    }
+    start_again(&mut plant, &[restored]);
+    check(&plant);
+
+    let new = plant.empty_disk("a", |_| ());
+    start_again(&mut plant, &[new]);
+    check(&plant);
+}
+
+#[test]
+fn a_failover_raises_the_term_by_one() {
+    let mut plant = plant(&["a", "b", "c"], Some(TODAY));
+    plant.run(60 * SECOND);
+    let leader = plant.world.leader().expect("a leader").to_string();
+    let before = term(&plant, &leader);
+    plant.kill(&leader);
+    plant.run(5 * SECOND);
+    let leader = plant.world.leader().expect("a successor");
+    assert_eq!(term(&plant, leader.as_str()), before + 1);
+}

@@ -80,6 +80,15 @@ fn a_machine_takes_over_by_itself_and_its_peer_keeps_the_newer_writes_and_files(
 
     let a = machine(&bench, "a");
     a.expect_log("taking over without b");
+    let put = || bench.ask("put only-on-a 1 --timeout 2s");
+    eventually!(
+        || put().stderr.contains("has taken over without b"),
+        "{:?}",
+        put()
+    );
+    bench
+        .ask_ok("take-over a --yes")
+        .assert_stderr_has("only b had acknowledged");
     bench.ask_ok("put only-on-a 1");
     let page = || bench.ask("status").stdout;
     eventually!(|| page().contains("service accept-copy"), "{}", page());

@@ -2,6 +2,7 @@
 
 mod downtime;
 mod status;
+mod take_over;
 mod work;
 
 use std::convert::identity;
@@ -160,24 +161,4 @@ async fn a_node_that_has_lost_to_a_take_over_acknowledges_no_write_that_it_sets_
     let put = loser.kv().with_timeout(SOON).put("late", "").await;
     let found = winner.kv().with_timeout(SOON).get("late").await.unwrap();
     assert!(found.is_some() || put.is_err());
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_node_that_returns_without_its_keys_warns() {
-    let mut cluster = electing(&["gw-1"], identity).await;
-    let node = cluster.node("gw-1");
-    node.kv()
-        .with_timeout(SOON)
-        .put("door", "open")
-        .await
-        .unwrap();
-    node.shutdown().await.unwrap();
-    cluster.wipe_disk("gw-1");
-    let node = cluster.restart("gw-1").await;
-    let has_warned = || {
-        node.log_lines(0)
-            .iter()
-            .any(|it| it.message.contains("this node stored keys"))
-    };
-    until(SOON, "a warning", has_warned).await;
 }

@@ -22,7 +22,7 @@ use crate::state::bounds::Bounds;
 use crate::state::history::History;
 use crate::state::leases::{Leases, MAX_LEASES};
 use crate::state::pair::{PAIR_OVERHEAD, Pair, cost};
-use crate::state::reserved::{TOKEN_CLOCK, TOKEN_FLOOR};
+use crate::state::reserved::{MISSING_WRITES, TOKEN_CLOCK, TOKEN_FLOOR};
 use crate::state::sessions::{Introduction, Session, Sessions};
 use crate::state::store::draft::{Draft, Failed, SizeChange};
 use crate::state::store::encoding::Encoding;
@@ -202,13 +202,19 @@ impl Store {
         self.pairs.keys()
     }
 
-    /// Whether no user has written anything that is still there.
-    pub fn is_free_of_user_keys(&self) -> bool {
+    /// Whether the state has keys of users, apart from the copies of services' files.
+    pub fn has_keys(&self) -> bool {
         // Keys that begin alike stand together: if the first and the last do, so do all between them.
         let ends = [self.pairs.first_key_value(), self.pairs.last_key_value()];
         let mut ends = ends.into_iter().flatten();
+        ends.any(|(key, _)| !key.starts_with(RESERVED))
+    }
+
+    /// Whether no user has written anything that is still there, or that is known to be missing.
+    pub fn is_free_of_user_keys(&self) -> bool {
         let files = KeyRange::Prefix(Bytes::from_static(FILES));
-        ends.all(|(key, _)| key.starts_with(RESERVED))
+        !self.has_keys()
+            && self.missing_writes().is_none_or(|it| !it.has_keys)
             && self
                 .pairs_of(&files)
                 .all(|(_, pair)| pair.lease != LeaseId::NONE)
@@ -604,7 +610,7 @@ impl Store {
     /// Returns this state with an index and a revision beyond all that its cluster can have reached since.
     ///
     /// The changes in between are unknown, so no watch continues across them. Keys keep their revisions, and leases
-    /// their ids.
+    /// their ids. The operator who restores a state accepts that it lacks later writes.
     pub(crate) fn raised(&self, clock: Option<WallClock>) -> Store {
         let mut raised = self.clone();
         raised.applied = Index(self.applied.0 + INDEX_RAISE);
@@ -614,6 +620,12 @@ impl Store {
                 Some(highest) => raised.revision = highest + MARGIN,
                 None => tied.modified += INDEX_RAISE,
             }
+        }
+        if let Some(record) = raised.pairs.remove(MISSING_WRITES) {
+            raised.bytes -= cost(MISSING_WRITES, &record);
+            raised
+                .leases
+                .attach(&MISSING_WRITES.into(), record.lease, LeaseId::NONE);
         }
         raised.sessions = self.sessions.raised(INDEX_RAISE);
         raised.history = History::restored(raised.revision, Vec::new());
