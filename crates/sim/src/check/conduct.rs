@@ -45,6 +45,8 @@ pub(super) struct Conduct {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Stood {
     pub(super) term: Term,
+    /// Its term before that step. A node that takes its term from the clock skips those in between.
+    pub(super) from: Term,
     pub(super) last: LogPosition,
     pub(super) now: Time,
     pub(super) timeout: Duration,
@@ -198,9 +200,12 @@ impl Conduct {
         }
         let before = Term(term.0 - 1);
         let told = self.told.remove(&key).is_some();
-        let asked_first = self.asked_first.get(&key) == Some(&before);
+        let stood = self.stood.get(&key).filter(|stood| stood.term == term);
+        let asked_in = self.asked_first.get(&key).copied();
+        let asked_first =
+            asked_in.is_some_and(|it| it == before || Some(it) == stood.map(|it| it.from));
         self.begun[usize::from(asked_first)] += 1;
-        if !told && self.asked_first.get(&key) != Some(&before) {
+        if !told && !asked_first {
             at.broken(
                 Checker::PreVote,
                 format_args!(

@@ -111,6 +111,7 @@ impl World {
             {
                 let stood = Stood {
                     term: state.term,
+                    from: seen.progress.term,
                     last: seen.log.last(),
                     now: local,
                     timeout: raft.election_timeout(),

@@ -164,6 +164,7 @@ fn each_checker_objects_to_its_violation() {
         a_leader_goes_on_without_a_quorum,
         a_node_counts_other_voters,
         a_node_campaigns_without_asking_first,
+        a_node_campaigns_on_the_pre_votes_of_an_earlier_term,
         a_will_of_another_session_is_obeyed,
         a_will_is_obeyed_under_the_next_leader,
     ];
@@ -835,6 +836,16 @@ fn a_node_campaigns_without_asking_first() {
     let mut run = Record::of_a_run();
     run.0
         .retain(|line| !matches!(line.fact, Fact::AsksFirst { .. }));
+    run.is_objected_to_by(Checker::PreVote);
+}
+
+fn a_node_campaigns_on_the_pre_votes_of_an_earlier_term() {
+    let mut run = Record::of_a_run();
+    for line in &mut run.0 {
+        if let Fact::AsksFirst { term, .. } = &mut line.fact {
+            term.0 = term.0.saturating_sub(2);
+        }
+    }
     run.is_objected_to_by(Checker::PreVote);
 }
 
