@@ -4,7 +4,7 @@
 //! the old one, and a pair's program never runs beside that of a rebuilt machine.
 
 use bytes::Bytes;
-use replica::{ClusterKey, Input, KeyRing, Name};
+use replica::{ClusterKey, Input, KeyRing, Name, Replica, Trouble};
 
 use super::plant::keys_on;
 use super::take_over::AFTER;
@@ -99,6 +99,7 @@ impl World {
         if self.claimants().is_empty() {
             self.take_over_by_call();
         }
+        self.accept_lost_writes();
         self.check_keys_are_kept();
         if self.voters().len() > 1 && self.all_follow_one().is_ok() {
             self.try_newcomer_after_power_cut();
@@ -139,6 +140,26 @@ impl World {
         }
         self.run_until(self.now + SETTLING);
         self.happened("a program takes over");
+    }
+
+    /// A leader may refuse keys only after a disk was lost, and the call that it names ends that.
+    fn accept_lost_writes(&mut self) {
+        let refuses = |host: &usize| {
+            let troubles = self.hosts[*host].replica().map(Replica::troubles);
+            let mut troubles = troubles.into_iter().flatten();
+            troubles.any(|it| matches!(it, Trouble::MissingWrites { .. }))
+        };
+        let Some(leader) = self.voters().into_iter().find(refuses) else {
+            return;
+        };
+        assert!(
+            !self.sites.wiped.is_empty(),
+            "{}: host {leader} refuses keys although all disks are intact",
+            Checker::Convergence
+        );
+        self.arrive(leader, Input::TakeOver);
+        self.run_until(self.now + SETTLING);
+        self.happened("a program accepts missing writes");
     }
 
     fn check_keys_are_kept(&self) {
