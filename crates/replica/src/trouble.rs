@@ -26,9 +26,7 @@ fn missing_writes(leader: &Name, nodes: &[String], cause: Cause) -> Problem {
             format!("Start {nodes}"),
         ),
         Cause::LostDisk => (
-            format!(
-                "a data directory was lost or restored, and {nodes} may have had newer keys than {leader}"
-            ),
+            format!("a data directory was lost or restored, and {nodes} may have had newer keys"),
             start,
         ),
         Cause::OldLog => (

@@ -90,24 +90,23 @@ impl KeysVersion {
         }
     }
 
-    /// Returns `Greater` if these keys are newer than the other ones, and `Equal` if they are the same.
-    pub fn compare(&self, other: &KeysVersion) -> Ordering {
-        let age = |it: &KeysVersion| {
-            (
-                it.token_floor,
-                it.pairings,
-                it.log_end.term,
-                it.log_end.index,
-            )
-        };
-        match self.checksum == other.checksum {
-            true => Ordering::Equal,
-            false => age(self).cmp(&age(other)),
-        }
+    /// Orders two histories by their take-overs, and then by how often they were a pair.
+    pub fn compare_origins(&self, other: &KeysVersion) -> Ordering {
+        (self.token_floor, self.pairings).cmp(&(other.token_floor, other.pairings))
+    }
+
+    /// Orders two histories by the ends of their logs.
+    pub fn compare_logs(&self, other: &KeysVersion) -> Ordering {
+        (self.log_end.term, self.log_end.index).cmp(&(other.log_end.term, other.log_end.index))
     }
 }
 
 impl MissingWrites {
+    /// Whether a take-over has stored this record.
+    pub fn is_of_take_over(&self) -> bool {
+        self.cause != Cause::OldLog
+    }
+
     /// The leader's write that stores this record.
     pub fn store(&self) -> Write {
         Write::Own(vec![Action::put(MISSING_WRITES, to_vec(self))])

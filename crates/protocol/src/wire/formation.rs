@@ -140,18 +140,21 @@ pub struct Report {
 /// The part of a report by which two histories find out which of them has the newer user keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Encode, Decode)]
 pub struct KeysReport {
-    /// The sender's keys. With `has_taken_over`, this is from before that.
+    /// The sender's keys. If it may lack writes, this is from before it began to lead.
     #[n(0)]
     pub version: KeysVersion,
-    /// The sender's history began with a take-over that may lack writes, and has acknowledged none since.
+    /// The sender's history may lack writes, and has acknowledged none since it has known that.
     #[n(1)]
-    pub has_taken_over: bool,
+    pub may_lack_writes: bool,
     /// The sender waits for the receiver to say [`KeysReport::gives_way`].
     #[n(2)]
     pub awaits_receiver: bool,
     /// The sender has lost to the receiver, accepts no more writes, and knows of no third node that may have some.
     #[n(3)]
     pub gives_way: bool,
+    /// The sender votes alone, and may have acknowledged writes that way, as on one side of a split.
+    #[n(4)]
+    pub has_written_alone: bool,
 }
 
 /// The part of a report by which a node with `--take-over-after` learns that its peer has not taken over.

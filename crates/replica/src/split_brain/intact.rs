@@ -8,7 +8,7 @@
 //! | another node id, and no more of the log than this node has; or a cluster that it founded and is alone in | a new disk |
 //! | the peer's node id, and a log that ends before an entry that needed its vote | an old image |
 //! | the peer's node id, and another history, which it leads without having taken over | an old image |
-//! | another node id, while a history with older keys has a leader | a new disk |
+//! | another node id or older keys, while a history with older keys has a leader | a new disk or an old image |
 //!
 //! The node still leaves the take-over to any online node with a newer log (`replica/take_over.rs`).
 //!
@@ -124,7 +124,10 @@ impl SplitBrain {
         let hears_older_keys =
             (self.others.leaders()).any(|(_, it)| it.rank.by_keys() == Some(Ordering::Greater));
         let loss = match fork {
-            _ if key != peer && hears_older_keys => is_overdue.then_some(Loss::NewDisk),
+            _ if hears_older_keys && key != peer => is_overdue.then_some(Loss::NewDisk),
+            Some(_) if hears_older_keys && self.has_older_keys(key) => {
+                is_overdue.then_some(Loss::OldImage)
+            }
             Some(fork) => {
                 let has_taken_over = fork.rank.by_operator() == Some(Ordering::Less);
                 let leads_alone = report.leads && report.active_members == 1;

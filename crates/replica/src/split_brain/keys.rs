@@ -1,6 +1,6 @@
-//! Which of two histories has the newer user keys, if one of them has taken over and may lack writes (`missing_writes.rs`).
+//! Which of two histories has the newer user keys, if one of them may lack writes (`missing_writes.rs`).
 //!
-//! Such a history has acknowledged no write since it took over, so it loses none by giving way. It therefore ranks by
+//! Such a history has acknowledged no write since it began to lead, so it loses none by giving way. It therefore ranks by
 //! the keys that it had before (`rank.rs`). If both have the same keys, the take-over stands and no service is interrupted.
 //!
 //! ```text
@@ -15,7 +15,7 @@
 
 use std::cmp::Ordering;
 
-use protocol::state::missing_writes::{Cause, KeysVersion};
+use protocol::state::missing_writes::{KeysVersion, MissingWrites};
 use protocol::wire::KeysReport;
 use raft::NodeKey;
 
@@ -33,9 +33,7 @@ impl Situation<'_> {
         let token_floor = self.pair_token_floor()?;
         let state = self.logged_state();
         let record = state.missing_writes();
-        // An old log may have writes of its own, as on one side of a split, so it ranks like any other.
-        let take_over = record.as_ref().filter(|it| it.cause != Cause::OldLog);
-        let version = match take_over {
+        let version = match &record {
             Some(record) => record.keys,
             None => KeysVersion {
                 token_floor,
@@ -44,7 +42,9 @@ impl Situation<'_> {
         };
         Some(KeysReport {
             version,
-            has_taken_over: take_over.is_some(),
+            may_lack_writes: record.is_some(),
+            has_written_alone: self.votes_alone()
+                && !record.as_ref().is_some_and(MissingWrites::is_of_take_over),
             awaits_receiver: record.is_some_and(|it| it.peer == Some(to)),
             gives_way: self.queued_proposals == 0
                 && fork.is_some_and(|it| self.gives_way_to(to, it)),
@@ -64,8 +64,17 @@ impl Situation<'_> {
 
 /// Orders our keys and theirs, if one side may lack writes and the keys differ.
 pub(super) fn order(ours: KeysReport, theirs: KeysReport) -> Option<Ordering> {
-    let applies = ours.has_taken_over || theirs.has_taken_over;
-    Some(ours.version.compare(&theirs.version)).filter(|it| applies && it.is_ne())
+    if !(ours.may_lack_writes || theirs.may_lack_writes)
+        || ours.version.checksum == theirs.version.checksum
+    {
+        return None;
+    }
+    // Where each side may have writes of its own, the longer log is no reason to give up the other.
+    let by_log = match ours.has_written_alone && theirs.has_written_alone {
+        true => Ordering::Equal,
+        false => ours.version.compare_logs(&theirs.version),
+    };
+    Some(ours.version.compare_origins(&theirs.version).then(by_log)).filter(|it| it.is_ne())
 }
 
 impl SplitBrain {

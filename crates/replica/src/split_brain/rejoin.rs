@@ -1,7 +1,7 @@
 //! A node of a pair whose history has lost to a take-over leaves that history, and joins its peer as a new node.
 //!
 //! Unlike a cluster that retires (`retire.rs`), it may hold writes of users. So its state is kept as a snapshot for the
-//! operator first. An old image, a new disk and a node with older keys always do this. Any other node needs `--take-over-after` or `refound`.
+//! operator first. An old image, a new disk and a take-over that refuses keys always do this. Any other node needs `--take-over-after` or `refound`.
 //! Otherwise an operator has caused the take-over, and decides about the other node too.
 
 use std::cmp::Ordering;
@@ -56,10 +56,7 @@ pub(super) fn heals_by_itself(fork: &ForeignClusterState, node: &Situation<'_>) 
         Some(Ordering::Greater) => {
             let is_older = |pairings| pairings < node.pairings();
             let has_no_peer = report.members == 1 && node.member_count() > 1;
-            node.rejoins
-                || fork.rank.by_keys().is_some()
-                || has_no_peer
-                || report.pairings.is_some_and(is_older)
+            node.rejoins || has_no_peer || report.pairings.is_some_and(is_older)
         }
     }
 }
@@ -74,9 +71,10 @@ fn has_won(state: &ForeignClusterState, node: &Situation<'_>) -> bool {
             && state.outranks_us()
             && !node.is_free_of_keys();
     }
+    let has_written_nothing = || node.log_summary().is_unconfirmed_take_over;
     let is_image = || has_no_peer || report.pairings > Some(node.pairings());
     state.rank.by_operator() == Some(Ordering::Less)
-        && (node.rejoins || state.rank.by_keys().is_some() || is_image())
+        && (node.rejoins || has_written_nothing() || is_image())
 }
 
 /// Whether the other history has stored its take-over, and tokens and a term above this node's. Until then a restart

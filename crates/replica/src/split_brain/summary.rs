@@ -52,6 +52,8 @@ pub(super) struct LogSummary {
     pub(super) has_stopped_service: bool,
     /// If the state may lack writes: the node whose return would show that, if there is one.
     pub(super) missing_peer: Option<Option<NodeKey>>,
+    /// The state may lack writes because of a take-over.
+    pub(super) is_unconfirmed_take_over: bool,
 }
 
 impl LogSummary {
@@ -64,6 +66,9 @@ impl LogSummary {
             pairings: store.pairings(),
             has_stopped_service: (services.has_stopped_service)(store),
             missing_peer: store.missing_writes().map(|it| it.peer),
+            is_unconfirmed_take_over: store
+                .missing_writes()
+                .is_some_and(|it| it.is_of_take_over()),
             is_free_of_keys: store.is_free_of_user_keys(),
             longest_lease: Duration::from_millis(longest.unwrap_or(0)),
         }

@@ -273,3 +273,34 @@ fn nodes_that_are_all_back_with_empty_disks_wait_for_the_keys() {
     plant.run(FAILOVER);
     assert_eq!(read(&mut plant, "a", "door"), Ok(false));
 }
+
+/// The old pair raises its tokens above those of `c` while that is off, which must not make its keys look newer.
+#[test]
+fn an_old_pair_does_not_win_over_the_newest_log() {
+    let mut plant = Plant::empty();
+    for who in ["a", "b"] {
+        boot_electing(&mut plant, who);
+    }
+    plant.run(15 * SECOND);
+    plant.put("a", "door");
+    let image = plant.disk("b");
+    plant.kill("a");
+    plant.run(5 * SECOND);
+    boot_electing(&mut plant, "c");
+    plant.run(15 * SECOND);
+    plant.put("c", "gate");
+    plant.world.vanish("c");
+    plant.kill("b");
+    plant.boot("a");
+    plant.boot_from(image);
+    plant.run(FAILOVER);
+    plant.boot("c");
+    plant.run(SECOND);
+    plant.kill("c");
+    plant.run(2 * FAILOVER);
+    assert_refuses(&mut plant, "a", "lacks later writes");
+    plant.boot("c");
+    plant.run(4 * FAILOVER);
+    plant.sole_runner();
+    assert!(plant.holds("a", "gate") && plant.holds("c", "gate"));
+}
