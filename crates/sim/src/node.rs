@@ -507,6 +507,7 @@ impl World {
                 let effects = replica.step(inputs, environment);
                 self.trace.mix_step(replica, &effects);
                 let after = plotted.then(|| replica.role());
+                self.foresee_take_over(&effects);
                 self.observe(host, &effects);
                 if let Some(Some(role)) = after.filter(|_| after != before) {
                     self.plot_sees_role(host, role);

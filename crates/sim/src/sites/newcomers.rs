@@ -143,7 +143,7 @@ impl World {
     }
 
     /// A leader may refuse keys only after a disk was lost, and the call that it names ends that.
-    fn accept_lost_writes(&mut self) {
+    pub(super) fn accept_lost_writes(&mut self) {
         let refuses = |host: &usize| {
             let troubles = self.hosts[*host].replica().map(Replica::troubles);
             let mut troubles = troubles.into_iter().flatten();

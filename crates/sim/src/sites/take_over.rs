@@ -6,7 +6,7 @@
 //! state or in one that was set aside.
 
 use bytes::Bytes;
-use replica::{Input, PairEvent, Replica};
+use replica::{Effect, Event as Told, Input, PairEvent, Replica};
 
 use super::SiteEvent;
 use super::plant::keys_on;
@@ -162,15 +162,19 @@ impl World {
         }
     }
 
+    /// A take-over's entries come before its event, and may be in a term that the other history has used too.
+    pub(crate) fn foresee_take_over(&mut self, effects: &[Effect]) {
+        let takes_over = |effect: &Effect| match effect {
+            Effect::Event(Told::Pair(PairEvent::TakesOver { .. })) => true,
+            Effect::Event(Told::Pair(PairEvent::Outlasts { .. })) => self.plan.profile.elects,
+            _ => false,
+        };
+        self.sites.take_overs.has_happened |= effects.iter().any(takes_over);
+    }
+
     pub(crate) fn note_take_over(&mut self, host: usize, event: &PairEvent) {
         match event {
-            PairEvent::TakesOver { .. } => {
-                self.sites.take_overs.has_happened = true;
-                self.happened("a node takes over by time");
-            }
-            PairEvent::Outlasts { .. } if self.plan.profile.elects => {
-                self.sites.take_overs.has_happened = true;
-            }
+            PairEvent::TakesOver { .. } => self.happened("a node takes over by time"),
             PairEvent::KeepsState { .. } => self.sites.take_overs.keeping.push(host),
             _ => {}
         }
@@ -195,6 +199,8 @@ impl World {
             self.check_whole_pair();
         } else if self.rng.chance(0.4) {
             self.try_rebuilt_machine();
+            self.run_until(self.now + 2 * AFTER);
+            self.accept_lost_writes();
             self.check_whole_pair();
         }
     }
