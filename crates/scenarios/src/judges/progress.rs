@@ -13,6 +13,8 @@ impl Court<'_> {
         }
         if self.needs_operator_in_the_end() {
             self.exempt(Exemption::WaitsForKeys);
+        } else if self.has_met_old_cluster() {
+            self.exempt(Exemption::TwoClusters);
         } else if self.cannot_count_attempts() {
             self.exempt(Exemption::AttemptsForgotten);
         } else if let Some(since) = keys_failing.filter(|_| self.timeline.is_working()) {

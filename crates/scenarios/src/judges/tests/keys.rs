@@ -199,3 +199,22 @@ fn only_a_meeting_of_two_clusters_excuses_the_verdict_after_a_take_over() {
     assert!(verdict(true).is_empty());
     assert_eq!(verdict(false).len(), 1);
 }
+
+#[test]
+fn only_a_meeting_of_two_clusters_excuses_stopped_work_after_a_take_over() {
+    let progress = |returns: bool| {
+        let facts = [
+            restart("a", Data::Empty),
+            vec![
+                (20_000, Fact::Down("b".into())),
+                (20_000, Fact::Down("c".into())),
+                (20_000, Fact::Ended("a".into())),
+            ],
+            vec![(60_000, Fact::TakeOver("a".into())), wrote(65_000, 1)],
+            Vec::from_iter(returns.then(|| (70_000, started("b")))),
+        ];
+        found("progress", &judge_site(false, &facts))
+    };
+    assert!(progress(true).is_empty());
+    assert_eq!(progress(false).len(), 1);
+}
