@@ -40,7 +40,8 @@ pub(super) fn shortfalls(plan: &Plan, history: &History, spans: &[Span]) -> Vec<
             }
         }
         let is_over = match fact {
-            Fact::Disk { node, .. } | Fact::Removed(node) => {
+            // A node that a copy has run beside keeps its list, and reports it again only when it changes.
+            Fact::Disk { node, .. } | Fact::Removed(node) if disks.down.contains(node.as_str()) => {
                 disks.views.remove(node.as_str());
                 false
             }
