@@ -7,6 +7,9 @@ use std::sync::Arc;
 /// The destination in a topic that means every node. No node may have this name.
 pub(crate) const ALL: &str = "all";
 
+/// What the names of clients begin with.
+pub const CLIENT_PREFIX: &str = "client-";
+
 /// The longest name of a node, a cluster or a prefix level, in bytes.
 pub const MAX_NAME: usize = 64;
 

@@ -21,7 +21,7 @@ use protocol::channel::keys::{ClusterId, Incarnation, KeyRing, Nonces};
 use protocol::channel::link::{Link, Session};
 use protocol::channel::refused::Refused;
 use protocol::leader_record::LeaderRecord;
-use protocol::name::Name;
+use protocol::name::{CLIENT_PREFIX, Name};
 use protocol::state::{Cursor, KeyRange, Watched};
 use protocol::topic::{Topic, Topics};
 use protocol::wire::{
@@ -39,19 +39,16 @@ const ASK_INTERVAL: Duration = Duration::from_millis(200);
 /// How often that is doubled.
 const MAX_UNHEARD: u32 = 3;
 
-/// What the names of clients begin with.
-const CLIENT: &str = "client-";
-
 /// Whether what is published on this topic goes to a client, and not to a node.
 pub fn is_for_client(topic: &str) -> bool {
     let receiver = topic.rsplit('/').nth(1);
-    receiver.is_some_and(|name| name.starts_with(CLIENT))
+    receiver.is_some_and(|name| name.starts_with(CLIENT_PREFIX))
 }
 
 /// Whether a client published what came on this topic.
 pub fn is_from_client(topic: &str) -> bool {
     let sender = topic.rsplit('/').next();
-    sender.is_some_and(|name| name.starts_with(CLIENT))
+    sender.is_some_and(|name| name.starts_with(CLIENT_PREFIX))
 }
 
 /// What happened.
@@ -280,7 +277,8 @@ impl Client {
         let mut nonces = Nonces::new(&seed);
         let (key, incarnation) = nonces.draw_identity();
         let client = ClientId(nonces.draw());
-        let name = Name::new(&format!("{CLIENT}{:016x}", nonces.draw())).expect("hex is a name");
+        let name =
+            Name::new(&format!("{CLIENT_PREFIX}{:016x}", nonces.draw())).expect("hex is a name");
         let watches = ClientWatches::new(nonces.draw());
         Ok(Client {
             endpoint: Endpoint::new(name, key, incarnation, topics, ring, nonces),

@@ -10,7 +10,7 @@ use crate::channel::frame::{Destination, FrameError, Header, OLDEST, Opener};
 use crate::channel::keys::{ClusterId, Incarnation};
 use crate::channel::peers::{Echo, Envelope, Received};
 use crate::channel::refused::Refused;
-use crate::name::Name;
+use crate::name::{CLIENT_PREFIX, Name};
 use crate::topic::Topic;
 use crate::wire::{Body, Handshake, Holds, Part, Value, from_slice, several};
 
@@ -82,7 +82,7 @@ impl Endpoint {
         std::mem::take(&mut self.announced)
     }
 
-    /// Echoes no challenge until [`Endpoint::release_echoes`], so that no peer admits this process.
+    /// Echoes only the challenges of clients until [`Endpoint::release_echoes`], so that no peer admits this process.
     ///
     /// A peer that admits a process stops listening to any other with the same node id.
     pub fn withhold_echoes(&mut self) {
@@ -386,7 +386,9 @@ impl Endpoint {
 
     /// Answers a challenge, and challenges its sender in turn unless that is admitted.
     fn echo(&mut self, header: &Header, from: &Name, challenge: u64, now: Time) {
-        if let Some(withheld) = &mut self.withheld {
+        if let Some(withheld) = &mut self.withheld
+            && !from.as_str().starts_with(CLIENT_PREFIX)
+        {
             if withheld.len() < MAX_WITHHELD {
                 withheld.insert(header.node_key, (from.clone(), challenge));
             }
