@@ -50,7 +50,7 @@ impl CallWatch {
             (Error::Messaging(MessagingError::NotNow(it)), _) => Excuse::NotNow(it.0.clone()),
             (Error::Messaging(MessagingError::HandlerTimedOut(_)), _)
             | (_, ErrorKind::TooLarge) => Excuse::TooLarge,
-            (_, ErrorKind::TimedOut | ErrorKind::Unknown | ErrorKind::Busy) => {
+            (_, ErrorKind::TimedOut | ErrorKind::Unknown | ErrorKind::Busy | ErrorKind::NotYet) => {
                 Excuse::NotNow(format!("cannot use the cluster's keys: {error}"))
             }
             _ => return,

@@ -85,8 +85,10 @@ async fn handle<T, E: From<Error> + Display>(
         }
         if setback.is_none() {
             let completed = window.complete(consumer, losses, &call).await;
-            let completed = consumer.unless_interrupted(completed, &call.out);
-            setback = running.judge(completed.map(drop), &call)?;
+            setback = match consumer.unless_interrupted(completed, &call.out) {
+                Ok(Some(Some(setback))) => Some(setback),
+                completed => running.judge(completed.map(drop), &call)?,
+            };
         }
         running.first = None;
         if let Some(setback) = setback {

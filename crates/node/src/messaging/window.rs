@@ -25,7 +25,7 @@ use super::stored_attempts::StoredAttempts;
 use super::waiting::Waiting;
 use super::{BUFFER_BYTES, MAX_INCOMING, Message, Output};
 use crate::clock;
-use crate::error::Result;
+use crate::error::{Error, Result};
 use crate::handle::builder::STALL_TIMEOUT;
 use crate::state::staged::Staged;
 
@@ -347,18 +347,22 @@ impl Window {
         self.remove(1).await
     }
 
-    /// Commits and acknowledges a call that has succeeded.
+    /// Commits and acknowledges a call that has succeeded. Returns a setback if the cluster takes no writes for now.
     pub(super) async fn complete(
         &mut self,
         consumer: &Consumer,
         losses: &mut LossWatch<'_>,
         call: &Call,
-    ) -> Result<()> {
+    ) -> Result<Option<Setback>> {
         if let Some(staged) = &call.out.staged {
             let changes = staged.finish().await;
-            if !Box::pin(self.commit(consumer, call, changes)).await? {
+            let committed = Box::pin(self.commit(consumer, call, changes)).await;
+            if let Err(Error::NotYet(..)) = committed {
+                return Ok(call.watch.take_excuse().map(Setback::Excused));
+            }
+            if !committed? {
                 consumer.warn_rarely("conflict", || "another writer has changed a key that the handler has read, so it runs again".to_owned());
-                return self.excuse().await;
+                return self.excuse().await.map(|()| None);
             }
         } else {
             if call.is_careful {
@@ -378,7 +382,7 @@ impl Window {
             // Sends the acknowledgements before the next call can kill the process.
             self.out.publisher().settled().await;
         }
-        Ok(())
+        Ok(None)
     }
 
     /// Commits the handler's changes together with the end of the attempts. Returns false after a conflict.
