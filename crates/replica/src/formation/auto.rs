@@ -331,6 +331,7 @@ impl Lobby {
         let [keys, any_cluster] = [Awaits::Keys, Awaits::AnyCluster]
             .map(|awaits| self.evidence.obstacle(awaits, is_empty));
         let reported = self.heard.values().find(|it| !it.hello.keys_on.is_empty());
+        let reported = reported.filter(|_| !self.evidence.is_given_up());
         let reported = reported.map(|it| Trouble::KeysOffline {
             nodes: it.hello.keys_on.clone(),
         });

@@ -6,7 +6,7 @@
 //! |---|---|---|
 //! | the retained topic `leader` | the members that store user keys | an operator gives them up, or they are ephemeral and back with empty disks |
 //! | the same, and retained statuses | a stopped cluster, which may have services | all its nodes are back with empty disks |
-//! | an empty node's hello | what that node has read on the topic `leader` | it no longer says so |
+//! | an empty node's hello | what that node has read on the topic `leader` | it no longer says so, or an operator gives them up |
 //! | a peer's hello | that the peer stores user keys | the cluster has a leader |
 //! | another data directory of this machine | that it holds user keys | the cluster has a leader |
 //!
@@ -39,6 +39,8 @@ pub struct KeysOnDisk {
 pub(crate) struct Evidence {
     /// The topic `leader`, and its last message.
     hint: Option<(String, LeaderRecord)>,
+    /// An operator has given up the cluster since the last hint.
+    is_given_up: bool,
     /// Other nodes that have been in a cluster, according to their statuses.
     members: BTreeSet<Name>,
     /// Nodes of this node's cluster that have said that they store keys.
@@ -51,6 +53,7 @@ pub(crate) struct Evidence {
 impl Evidence {
     /// Takes a message on the topic `leader`. An empty one is an operator's word that the cluster is gone.
     pub(crate) fn on_hint(&mut self, topic: &str, record: Option<LeaderRecord>) {
+        self.is_given_up = record.is_none();
         self.hint = record.map(|record| (topic.to_owned(), record));
     }
 
@@ -73,6 +76,7 @@ impl Evidence {
     pub(crate) fn clear(&mut self) {
         *self = Evidence {
             is_ephemeral: self.is_ephemeral,
+            is_given_up: true,
             ..Evidence::default()
         };
     }
@@ -99,6 +103,11 @@ impl Evidence {
         hint.flat_map(|(_, hint)| &hint.keys_on)
             .map(Name::to_string)
             .collect()
+    }
+
+    /// Whether what other nodes have read on the topic `leader` is void. Their hellos may be older than its deletion.
+    pub(super) fn is_given_up(&self) -> bool {
+        self.is_given_up
     }
 
     pub(super) fn has_hint(&self) -> bool {

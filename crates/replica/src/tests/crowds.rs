@@ -231,7 +231,7 @@ fn a_crowd_waits_for_stored_keys_until_a_node_is_told_to_take_over() {
         );
     }
     site.fleet.start("z");
-    site.fleet.run(5);
+    site.fleet.run(20);
     assert!(site.fleet.leaders().is_empty());
     let holder = super::world::name("z");
     site.fleet.world.step(&holder, vec![crate::Input::TakeOver]);
