@@ -84,7 +84,10 @@ impl Replica {
         }
         let before = std::mem::replace(&mut self.reported_troubles, present.clone());
         for old in &before {
-            if !present.iter().any(|new| continues(old, new)) {
+            // The next leader refuses the keys too, and reports that itself.
+            let is_passed_on = matches!(old, Trouble::MissingWrites { .. })
+                && missing_writes::refusing(&self.cx.store).is_some();
+            if !is_passed_on && !present.iter().any(|new| continues(old, new)) {
                 self.cx.event(Event::TroubleEnded(old.clone()));
             }
         }
