@@ -78,6 +78,7 @@ node.rs       transfer            transfer
 node.rs       set_relinquish_timeout - a program that hangs gives up the lead at once, any other has the time
 node.rs       metrics             - for operators: the HTTP server of `mqraft` has them
 node.rs       cluster_facts       health
+node.rs       data_dir            - for the commands of `mqraft`
 node.rs       allows_sessions     - as `opens_sessions`
 node.rs       election_timeout    electionTimeout
 node.rs       heartbeat_interval  heartbeatInterval

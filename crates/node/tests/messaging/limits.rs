@@ -65,7 +65,9 @@ async fn a_batch_is_split_until_the_broker_takes_its_output() {
         });
         until_subscribed(&node, &["in"]).await;
         send(&client, 0..8).await;
-        assert_eq!(next_text(&mut out).await.len(), 120_000, "{limit}");
+        // A batch of redeliveries does not wait until it is full.
+        let messages = next_text(&mut out).await.len() / 60_000;
+        assert!((1..=3).contains(&messages), "{limit}: {messages}");
     }
 }
 

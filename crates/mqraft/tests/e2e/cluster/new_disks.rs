@@ -182,6 +182,9 @@ fn the_intact_machine_of_a_pair_wins_over_an_image_that_boots_first() {
     b.expect_log("taking over without a: it is back with an old copy");
     await_program(&bench, now(), &[&a, &b]);
     assert_highest_token(&bench);
+    // The broker no longer shows whether a had written alone before its disk went back.
+    await_status(&bench, "mqraft take-over b");
+    bench.ask_ok("take-over b --yes");
     assert_eq!(ask(&bench, "get gate").trim(), "open");
 }
 

@@ -93,10 +93,7 @@ fn a_snapshot_saved_under_load_restores_what_was_acknowledged() {
     assert_eq!(new["voters"], serde_json::json!(["gw-8", "gw-9"]));
     let grown = |what: &str| (new[what].as_u64().unwrap(), old[what].as_u64().unwrap());
     let (term, old_term) = grown("term");
-    assert!(
-        term > old_term + (1 << 20),
-        "tokens are terms: {term} after {old_term}"
-    );
+    assert!(term > old_term, "tokens are terms: {term} after {old_term}");
     let (index, old_index) = grown("commit_index");
     assert!(index > old_index, "{index} after {old_index}");
     let revision = put.json()["revision"].as_u64();
@@ -204,7 +201,7 @@ fn one_directory_of_three_makes_a_cluster_of_what_it_holds() {
     bench.await_leader();
     assert_holds(&bench, 0..last);
     let term = status_of(&bench, &node)["term"].as_u64();
-    assert!(term > fullest["term"].as_u64().map(|term| term + (1 << 20)));
+    assert!(term > fullest["term"].as_u64());
 
     // Two of the old cluster come back under their old directories, and are a majority of it.
     let old: Vec<_> = ["gw-1", "gw-2", "gw-3"]

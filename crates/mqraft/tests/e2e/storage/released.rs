@@ -200,6 +200,8 @@ fn one_returns_and_takes_over() {
         pair.await_healthy(build, "gw-2", &machines);
         machines[0].assert_logged("taking over without gw-1");
         assert_eq!(pair.files("gw-2"), pair.read("files.txt"));
+        pair.ask(build, &patient("take-over gw-2 --yes"))
+            .expect_exit(0);
         assert_eq!(
             pair.ask(build, &patient("list")).stdout,
             pair.read("keys.txt")
