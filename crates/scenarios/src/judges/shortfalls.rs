@@ -27,6 +27,8 @@ pub(super) fn shortfalls(plan: &Plan, history: &History, spans: &[Span]) -> Vec<
     // The start of the current shortfall, and the lists of voters that have lost their majority in it.
     let (mut since, mut short) = (None, Vec::new());
     let mut last_loss = 0;
+    // The time and the first message of the last call that has counted.
+    let mut last_call = None;
     for &(at, ref fact) in history.0.iter().filter(|_| plan.has_keys()) {
         disks.apply(fact);
         if let Fact::Down(_) | Fact::Disk { .. } | Fact::Removed(_) | Fact::Voters { .. } = fact {
@@ -47,7 +49,11 @@ pub(super) fn shortfalls(plan: &Plan, history: &History, spans: &[Span]) -> Vec<
             }
             Fact::Started { .. } => !short.iter().any(|it| disks.lacks_majority(it, false)),
             Fact::Wrote { began, .. } => last_loss < *began,
-            fact => fact.proves_keys(plan) && last_loss < at,
+            // A count is committed after its call, and only then does a call with other messages follow.
+            Fact::Handled(numbers) if fact.proves_keys(plan) => last_call
+                .replace((at, numbers[0]))
+                .is_some_and(|(time, first)| last_loss < time && first != numbers[0]),
+            _ => false,
         };
         if is_over && let Some(start) = since.take() {
             ended.push(start..at);
@@ -80,5 +86,28 @@ impl<'a> Disks<'a> {
         let (lost, left): (Vec<_>, Vec<_>) = voters.iter().map(String::as_str).partition(is_lost);
         let is_undisturbed = is_alone && !left.iter().any(|it| self.down.contains(it));
         !lost.is_empty() && lost.len() >= left.len() + usize::from(is_undisturbed)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_count_ends_a_shortfall_once_it_is_committed() {
+        let plan =
+            r#"{"seed":0,"round_trips":[2],"work":{"consume":{"count":"total"}},"steps":[]}"#;
+        let plan = serde_json::from_str(plan).unwrap();
+        let end = |next_message| {
+            let (node, voters) = ("a".into(), vec!["a".into(), "b".into()]);
+            let history = History(vec![
+                (1, Fact::Voters { node, voters }),
+                (2, Fact::Removed("b".into())),
+                (3, Fact::Handled(vec![7])),
+                (4, Fact::Handled(vec![next_message])),
+            ]);
+            shortfalls(&plan, &history, &[])[0].end
+        };
+        assert_eq!((end(7), end(8)), (u64::MAX, 4));
     }
 }
