@@ -501,7 +501,7 @@ impl Trouble {
                     nodes.join(", ")
                 ),
                 format!(
-                    "start those nodes with their data directories. If these are lost, {TAKE_OVER} starts an empty cluster, which loses all keys. For containers without volumes, see `ephemeral` and `replicas` in docs/production.md"
+                    "start those nodes with their data directories, even if only one is left. If all are lost, {TAKE_OVER} starts an empty cluster, which loses all keys. For containers without volumes, see `ephemeral` and `replicas` in docs/production.md"
                 ),
             ),
             Trouble::TooFewReplicas { heard, replicas } => Problem::new(
@@ -653,7 +653,7 @@ impl Trouble {
                 Problem::new(
                     outage.summary(),
                     format!(
-                        "The cluster stores keys, so it waits for {missing}. If you are sure that they are off, use {TAKE_OVER} on one node. That loses the writes which only they have"
+                        "The cluster stores keys, so it waits for the data of {missing}. If you are sure that this data is lost, or on machines that are off, use {TAKE_OVER} on one node. The node with the newest data goes on, and the writes that it lacks are lost"
                     ),
                 )
             }

@@ -11,7 +11,7 @@ use crate::output;
 use crate::status::report::fitted;
 
 /// The remedy for a site in which every machine waits to join another.
-pub(super) const NO_FOUNDER: &str = "Machines from `mqraft join` create no cluster. If no others are left and all data directories are lost, run `mqraft setup --start-anew` on one of them.";
+pub(super) const NO_FOUNDER: &str = "Machines from `mqraft join` create no cluster. If only such machines are left and all data directories are lost, run `mqraft setup --start-anew` on one of them.";
 
 /// Clears the broker's retained messages of a cluster or a node that is gone for good. It refuses while that is running.
 #[derive(Args)]

@@ -14,7 +14,7 @@ pub(super) const TIME: &str = "60s";
 /// Each setting in a sentence, without its subject.
 pub(super) const DIRECT: &str = "lets the machines also talk to each other on that port, so that services go on while the broker is away";
 pub(super) const TAKE_OVER: &str = "lets a machine of a pair go on by itself after so long without a sign of the other, \
-     as after a power cut, and sets aside writes that only the other had";
+     as after a power cut, and keys stay unavailable until the other is back";
 
 /// Stands for this machine's address in the line for the next machine.
 const PLACEHOLDER: &str = "ADDRESS-OF-THIS-MACHINE";

@@ -502,7 +502,7 @@ fn meanings(layer: &Layer) -> impl Iterator<Item = String> {
             .is_broker_tiebreaker()
             .then(|| "tiebreaker: the broker, trusted to be a single process".to_owned()),
         layer.take_over_after.map(|time| {
-            format!("take-over: after {time} alone; writes that only the other had are set aside")
+            format!("take-over: after {time} alone; keys stay unavailable until the other is back")
         }),
     ];
     lines.into_iter().flatten()
