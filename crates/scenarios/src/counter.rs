@@ -29,7 +29,7 @@ pub(crate) async fn run(node: &RaftNode, name: &str, counter: Counter, recorder:
         }
         sleep(PAUSE).await;
     };
-    for round in 0.. {
+    for round in 0..=u32::MAX {
         pause(increment(&kv, name, recorder).await).await;
         pause(read(&kv, name, recorder).await).await;
         if counter.locks && round % ROUNDS_PER_LOCK == 0 {
