@@ -39,10 +39,12 @@ async fn assert_handles_notice<T>(
         within(SOON, watch.next()).await,
         Err(Error::Compacted { .. })
     ));
-    assert!(matches!(
-        session.kv().get("door").await,
-        Err(Error::NoSuchLease)
-    ));
+    // No lease of the new history is mistaken for the lost one.
+    let successor = Session::begin(&kv, 100 * SOON).await.unwrap();
+    assert_ne!(successor.lease(), session.lease());
+    let renewed = session.kv().keep_alive(session.lease()).await;
+    assert!(matches!(renewed, Err(Error::NoSuchLease)), "{renewed:?}");
+    within(100 * SOON, session.ended()).await;
 }
 
 type Write<'a> = std::pin::Pin<Box<dyn Future<Output = ()> + 'a>>;
