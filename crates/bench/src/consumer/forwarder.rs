@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use raft_over_mqtt::messaging::ConsumeOptions;
 use raft_over_mqtt::{Mqtt, RaftNode};
-use rumqttc::mqttbytes::v5::{Packet, Publish};
-use rumqttc::{AckMode, AsyncClient, Event, MqttOptions, NetworkOptions, PublishOptions, QoS};
+use rumqttc_v5::mqttbytes::v5::{Packet, Publish};
+use rumqttc_v5::{AckMode, AsyncClient, Event, MqttOptions, NetworkOptions, PublishOptions, QoS};
 use tokio::sync::mpsc;
 
 const BATCH: usize = 100;
