@@ -279,6 +279,10 @@ fn last_number(line: &str) -> u64 {
 pub(crate) fn built() -> &'static PathBuf {
     static BUILT: OnceLock<PathBuf> = OnceLock::new();
     BUILT.get_or_init(|| {
+        // `scripts/test-manual.sh` builds those of the last release.
+        if let Some(examples) = std::env::var_os("MQRAFT_EXAMPLES") {
+            return examples.into();
+        }
         let profile = testkit::build_dir();
         let (target, examples) = (
             profile.parent().expect("a directory"),
