@@ -34,7 +34,7 @@ pub struct ClusterFacts {
     pub services: Option<Vec<ServiceStatus>>,
     /// The consumers, as the leader reports them. A leader from before version 0.5 reports none.
     pub consumers: Vec<ConsumerStatus>,
-    /// Under which conditions each node would lead and work. Earlier releases do not say.
+    /// Under which conditions each node would lead and work.
     pub prospects: BTreeMap<String, Prospects>,
     /// The nodes that wait for the first start, each with the voters that it waits for.
     pub not_formed: BTreeMap<String, Vec<String>>,

@@ -115,7 +115,7 @@ impl CrashLoops {
     fn adopt(&mut self, view: &ServiceView) {
         let precedence = |streak: &Streak| (streak.token, Reverse(streak.crashes));
         let records = view.candidates.values();
-        for (machine, theirs) in records.flat_map(|record| record.streaks.iter().flatten()) {
+        for (machine, theirs) in records.flat_map(|record| &record.streaks) {
             let is_news = match self.streaks.get(machine) {
                 Some(ours) => precedence(theirs) > precedence(ours),
                 None => theirs.crashes > 0,
@@ -144,11 +144,11 @@ impl CrashLoops {
         self.watch(view.queue.iter().find(|next| next.token > token));
     }
 
-    /// A holder may crash before it has said that it has started, so its place is enough. An earlier version is not
-    /// watched, since it would never end its streak.
+    /// A holder may crash before it has said that it has started, so its place is enough. A contender in the plain
+    /// election has no record and is not watched, since it would never end its streak.
     fn watch(&mut self, holder: Option<&Queued>) {
         let holder = holder.filter(|it| it.record.leaving.is_none());
-        if let Some(holder) = holder.filter(|it| it.record.streaks.is_some()) {
+        if let Some(holder) = holder.filter(|it| it.has_record) {
             let claim = (holder.record.machine.clone(), holder.token);
             self.watched.insert(holder.lease, claim);
         }

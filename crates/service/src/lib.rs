@@ -16,8 +16,8 @@
 //!
 //! The queue and the supervisor's deadlines keep a service from running twice. Placement only
 //! decides who joins the queue, in which order, and when the holder steps down. A bug in placement
-//! can therefore cause downtime, but not a second instance. It also means that a candidate of an
-//! earlier version can take part: it counts as fit, with the default priority.
+//! can therefore cause downtime, but not a second instance. It also means that a contender in the
+//! plain election can take part: it counts as fit, with the default priority.
 //!
 //! - `placement` chooses the machine that should hold the claim.
 //! - `supervisor` and `timing` decide when the program is started and stopped.

@@ -199,12 +199,12 @@ pub struct CandidateRecord {
     /// The program has no check, and is taken for a job that ends and is repeated.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_job: bool,
-    /// `None` from a program that takes part through the library, and from an earlier version.
+    /// `None` from a program that takes part through the library.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) definition: Option<Definition>,
     /// `None` on a standby.
     pub(super) health: Option<Health>,
-    /// When the holder last started the program, in milliseconds since 1970. An earlier version does not tell.
+    /// When the holder last started the program, in milliseconds since 1970.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) started_ms: Option<u64>,
     /// The number of failures so far, by which a standby sees that the program has not worked without a break.
@@ -219,13 +219,12 @@ pub struct CandidateRecord {
     /// Why the holder's files are no longer copied.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) files_fault: Option<String>,
-    /// `None` without a directory, and from an earlier version.
+    /// `None` without a directory.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) files: Option<FilesRecord>,
-    /// The crashes that it knows of. `None` from an earlier version.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) streaks: Option<Streaks>,
-    /// `None` from an earlier version, which cannot be restarted, paused or drilled.
+    /// The crashes that it knows of. Written even if empty, because 0.6.0 takes its absence for an older release.
+    pub(super) streaks: Streaks,
+    /// `None` for a contender in the plain election, which cannot be restarted, paused or drilled.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) maintenance: Option<MaintenanceRecord>,
 }
@@ -252,7 +251,7 @@ impl Default for CandidateRecord {
             lapsed_token: None,
             files_fault: None,
             files: None,
-            streaks: None,
+            streaks: Streaks::new(),
             maintenance: None,
         }
     }

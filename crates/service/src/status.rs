@@ -41,7 +41,7 @@ pub struct ServiceStatus {
     /// The active machine's fencing token.
     pub token: Option<u64>,
     /// When the active machine last started the program, in milliseconds since 1970 by its clock.
-    /// Before the first start, and for older versions, this is when the machine became active.
+    /// Before the first start, and for a holder in the plain election, this is when the machine became active.
     pub since_ms: Option<u64>,
     /// The other machines, the next in line first.
     pub standbys: Vec<Standby>,
@@ -220,7 +220,7 @@ impl ServiceView {
             drill: self.drill_status(),
             history_revision: self.history_revision,
             target: self.order.target.clone(),
-            // A holder of an older version has left no record of how it came.
+            // A holder in the plain election has left no record of how it came.
             last_move: self
                 .last_move()
                 .filter(|_| holder.is_none() || own_start.is_some()),

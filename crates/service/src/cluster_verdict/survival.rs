@@ -141,26 +141,21 @@ impl<'a> Site<'a> {
         let pairs = self.facts.nodes.iter().flat_map(|node| &node.pair);
         let mut ready = pairs.filter(|pair| pair.is_ready && self.voters == 2);
         survival.by = ready.next().map(|pair| pair.tiebreaker);
-        let old = self.facts.nodes.iter().find(|node| node.report.is_none());
-        survival.remark = match (&at_risk[..], old) {
-            ([one], _) if one.standbys.is_empty() && one.machine.is_some() => {
+        survival.remark = match &at_risk[..] {
+            [one] if one.standbys.is_empty() && one.machine.is_some() => {
                 Some(format!("no other machine offers service {:?}", one.name))
             }
-            ([one], _) => Some(format!(
+            [one] => Some(format!(
                 "service {:?} is not ready for a failover",
                 one.name
             )),
-            ([first, more @ ..], _) => Some(format!(
+            [first, more @ ..] => Some(format!(
                 "service {:?} and {} more are not ready for a failover",
                 first.name,
                 more.len()
             )),
             _ if survival.unconfirmed.is_empty() => self.weakness().map(|it| it.summary),
-            (_, Some(old)) => Some(format!(
-                "unconfirmed while {} runs an earlier release",
-                old.status.node
-            )),
-            (_, None) => Some("unconfirmed until the nodes have tested their paths".to_owned()),
+            _ => Some("unconfirmed until the nodes have tested their paths".to_owned()),
         };
         survival
     }
@@ -404,8 +399,6 @@ impl<'a> Site<'a> {
                     .report(node)
                     .is_some_and(|it| usize::from(it.connected) <= hosted)
         };
-        let is_old = |it: &&str| self.facts.node(it).is_some_and(|it| it.report.is_none());
-        let is_unknown = gone.iter().chain(&rest).any(is_old);
         let can_work = |node: &str| self.facts.prospects.get(node).and_then(|it| it.can_work);
         let nodes = self.facts.nodes.iter().map(|it| &*it.status.node);
         let is_last_worker = gone.iter().any(|it| can_work(it) == Some(true))
@@ -417,7 +410,6 @@ impl<'a> Site<'a> {
             is_last_worker.then_some(Obstacle::Service),
             self.facts.services.is_none().then_some(Obstacle::Service),
             matches!(rest[..], [last] if has_no_broker(last)).then_some(Obstacle::Broker),
-            is_unknown.then_some(Obstacle::Unknown),
         ];
         let obstacles = obstacles.into_iter().chain(self.services().map(of_service));
         obstacles
@@ -437,10 +429,9 @@ impl<'a> Site<'a> {
             Some(_) => Some(lost_with(hosted)),
             None => Some(Obstacle::Unknown),
         };
-        let is_new = self.report(peer).is_some();
         let paths = [self.path(survivor, peer), self.path(peer, survivor)];
-        let paths = paths.into_iter().filter(|_| needs_broker && is_new);
-        let misses_flag = is_new && self.paths(survivor).is_some_and(|it| it.misses_flag);
+        let paths = paths.into_iter().filter(|_| needs_broker);
+        let misses_flag = self.paths(survivor).is_some_and(|it| it.misses_flag);
         let others = [
             (!is_ready).then_some(Obstacle::Tiebreaker),
             misses_flag.then_some(Obstacle::Path),

@@ -267,10 +267,6 @@ fn the_line_names_the_losses() {
             "does not survive: the loss of a (no other machine offers service \"door\")",
         ),
         (
-            pair().with("b", |node| node.report = None),
-            "does not survive: the loss of a or b (unconfirmed while b runs an earlier release)",
-        ),
-        (
             site("a b c").reporting("b", |it| it.paths = None),
             "survives: the loss of b, and not that of a or c (unconfirmed until the nodes have tested their paths)",
         ),
@@ -292,10 +288,6 @@ fn the_last_line_names_the_most_serious_problem() {
     };
     let table = [
         (trio(), "ok: a is leader, 3 of 3 voters online"),
-        (
-            pair().with("b", |node| node.report = None),
-            "ok: a is leader, 2 of 2 voters online",
-        ),
         (
             trio().without("c"),
             "degraded: voter c is offline; a is leader, 2 of 3 voters online",

@@ -76,10 +76,21 @@ impl ServiceView {
         let (machine, files) = match (named, &offers[..]) {
             (Some(offer), _) => *offer,
             (None, [offer]) if !keeps_own => *offer,
-            (None, []) => return Err("has no standby that reports files to choose from: see `mqraft status`. For a standby with an earlier release, run this there".to_owned()),
+            (None, []) => {
+                return Err(
+                    "has no standby that reports files to choose from: see `mqraft status`"
+                        .to_owned(),
+                );
+            }
             (None, _) => {
-                let flags: Vec<_> = offers.iter().map(|(name, _)| format!("`--machine {}`", for_shell(name))).collect();
-                return Err(format!("has no other files on {machine}: name the standby with {}", flags.join(" or ")));
+                let flags: Vec<_> = offers
+                    .iter()
+                    .map(|(name, _)| format!("`--machine {}`", for_shell(name)))
+                    .collect();
+                return Err(format!(
+                    "has no other files on {machine}: name the standby with {}",
+                    flags.join(" or ")
+                ));
             }
         };
         if let Some(why) = self.bar_to_own_files(machine).filter(|_| keeps_own) {

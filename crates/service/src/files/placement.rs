@@ -47,7 +47,7 @@ impl FilesReport {
         Some(format!("only {owner} has the newest files"))
     }
 
-    /// The record that a standby writes for a holder that writes none: an earlier version, or one without a directory.
+    /// The record that a standby writes for a holder without a directory.
     pub(crate) fn custody_for_holder(&self, view: &ServiceView) -> Option<Custody> {
         let holder = view.queue.first()?;
         let CandidateRecord {
@@ -119,10 +119,7 @@ impl ServiceView {
             Some(last) => {
                 // An unfit machine may only have failed to open its directory.
                 let has_withdrawn = others().any(|it| {
-                    it.machine == last.machine
-                        && !it.is_of_earlier_version()
-                        && it.fitness != Fitness::Unfit
-                        && !can_run(it)
+                    it.machine == last.machine && it.fitness != Fitness::Unfit && !can_run(it)
                 });
                 synced.next().is_some() || !(last.is_unsynced || has_withdrawn)
             }
@@ -154,15 +151,6 @@ impl ServiceView {
         })
     }
 
-    /// Whether a standby would start on a copy that is too old, because its version knows no [`Custody`].
-    pub(crate) fn ignores_custody(&self, record: &CandidateRecord) -> bool {
-        let custody = self.custody.as_ref().filter(|it| !it.is_unsynced);
-        record.is_of_earlier_version()
-            && custody
-                .and_then(Custody::pins)
-                .is_some_and(|it| it != record.machine)
-    }
-
     /// Whether this machine ran the service last, and did not hand its files over.
     pub(crate) fn was_interrupted(&self, machine: &str) -> bool {
         self.custody
@@ -174,12 +162,5 @@ impl ServiceView {
     pub(crate) fn has_last_writes(&self, record: &CandidateRecord) -> bool {
         let files = record.files.as_ref();
         files.is_some_and(|files| files.is_ahead || self.was_interrupted(&record.machine))
-    }
-}
-
-impl CandidateRecord {
-    /// Such a version counts no crashes, and does not say whether it has a directory.
-    fn is_of_earlier_version(&self) -> bool {
-        self.streaks.is_none()
     }
 }

@@ -80,11 +80,6 @@ impl ServiceView {
                 ));
             }
         }
-        let earlier = self
-            .candidates
-            .values()
-            .filter(|it| it.health.is_none() && self.ignores_custody(it));
-        warnings.extend(earlier.map(|it| format!("{} runs an earlier release, which would start on the old copy: upgrade or drain it", it.machine)));
         warnings
     }
 

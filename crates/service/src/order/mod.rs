@@ -280,7 +280,7 @@ impl Case {
             return Verdict::new(Outcome::Pending, format!("has not yet ended on {machine}"));
         }
         let text = format!(
-            "is held by {machine}, which obeys no order: it has an earlier version of mqraft, or takes part in the plain election. End the program there; the order stands"
+            "is held by {machine}, which obeys no order: it takes part in the plain election. End the program there; the order stands"
         );
         Verdict::new(Outcome::Failed, text).if_steady()
     }

@@ -7,8 +7,8 @@ use super::*;
 
 const PUMP: &str = "pump";
 
-/// The keys of the service `pump`. Machines `a` and `b` are known. Each candidate has a record, or `null` if it is of
-/// an earlier version; the first `queued` stand in the queue.
+/// The keys of the service `pump`. Machines `a` and `b` are known. Each candidate has a record, or `null` if it is
+/// a contender in the plain election; the first `queued` stand in the queue.
 fn keys(order: Value, queued: usize, candidates: &[(&str, Value)]) -> ServiceKeys {
     let mut keys = ServiceKeys::default();
     put(&mut keys, "_/service/pump/order", &order.to_string(), 0);

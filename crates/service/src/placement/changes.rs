@@ -8,7 +8,7 @@
 //!  the new one  joins, wins the claim with a new token, and writes a new start record
 //! ```
 //!
-//! Only the order of the queue depends on this. A standby of an earlier version does not wait, and the service moves.
+//! Only the order of the queue depends on this.
 
 use std::time::Duration;
 

@@ -245,7 +245,7 @@ impl Placement {
         let successor = view.queue.get(1);
         match self.leaving {
             _ if self.chronicle.has_ended => {}
-            // The successor records the reason, unless it has an earlier version.
+            // The successor records the reason, unless it is in the plain election.
             Some(reason)
                 if successor.is_some_and(|it| it.record.maintenance.is_some())
                     && reason != MoveReason::Stopped =>

@@ -393,7 +393,7 @@ impl Placement {
             lapsed_token: self.lapsed_token,
             files_fault: self.published_in(Field::FilesFault).next(),
             files: self.files.as_ref().map(|files| files.record.clone()),
-            streaks: Some(self.crash_loops.streaks.clone()),
+            streaks: self.crash_loops.streaks.clone(),
             maintenance: Some(MaintenanceRecord {
                 fails_check: ignored.is_some(),
                 ..self.upkeep.record
@@ -607,7 +607,7 @@ impl Placement {
     }
 
     fn follow_holder(&mut self, view: &ServiceView, now: Time) {
-        // An earlier version does not say whether its program is a job.
+        // A holder without a definition does not say whether its program is a job.
         let other = self.holder.as_ref().filter(|seen| {
             seen.record.machine != self.candidacy.machine && seen.record.definition.is_some()
         });
@@ -761,7 +761,7 @@ impl Queued {
 }
 
 fn fitness(view: &ServiceView, record: &CandidateRecord) -> Fitness {
-    match view.drained.contains(&record.machine) || view.ignores_custody(record) {
+    match view.drained.contains(&record.machine) {
         true => Fitness::Unfit,
         false => record.fitness,
     }

@@ -17,7 +17,7 @@ const PERIOD: Duration = Duration::from_secs(8);
 
 impl Plant {
     pub(super) fn try_conditions(mut self) {
-        self.machines[0].is_old = false;
+        self.machines[0].is_plain = false;
         self.repair();
         self.try_obstacle();
         self.try_stalls();

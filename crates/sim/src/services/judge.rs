@@ -102,7 +102,7 @@ impl Plant {
             return;
         };
         assert_eq!(status.machine.as_ref(), Some(&holder.candidacy.machine));
-        if self.machines[0].is_old {
+        if self.machines[0].is_plain {
             return;
         }
         let mut sound = sound.iter().map(|at| &self.machines[*at].candidacy);
@@ -124,7 +124,7 @@ impl Plant {
 
     fn may_run(&self, machine: &Machine) -> bool {
         machine.is_on()
-            && (machine.is_old || !(self.order.stopped || machine.is_drained || machine.is_unfit))
+            && (machine.is_plain || !(self.order.stopped || machine.is_drained || machine.is_unfit))
     }
 
     fn running(&self) -> Vec<usize> {

@@ -23,8 +23,8 @@ const START_PERIOD: Duration = Duration::from_secs(5);
 
 pub(super) struct Machine {
     pub(super) candidacy: Candidacy,
-    /// An earlier version: it stands in the queue, and knows no rule of placement.
-    pub(super) is_old: bool,
+    /// A contender in the plain election: it stands in the queue, and knows no rule of placement.
+    pub(super) is_plain: bool,
     pub(super) is_drained: bool,
     pub(super) is_unfit: bool,
     pub(super) program: Program,
@@ -61,7 +61,7 @@ struct HeldClaim {
 }
 
 impl Machine {
-    pub(super) fn new(candidacy: Candidacy, is_old: bool, on_demote: bool) -> Machine {
+    pub(super) fn new(candidacy: Candidacy, is_plain: bool, on_demote: bool) -> Machine {
         let timing = Timing::for_failover(FAILOVER, None, None, on_demote, 0);
         let mut program = Program::default();
         program.check = candidacy.has_check.then(|| CheckRules {
@@ -70,7 +70,7 @@ impl Machine {
         });
         Machine {
             candidacy,
-            is_old,
+            is_plain,
             is_drained: false,
             is_unfit: false,
             program,
@@ -179,8 +179,8 @@ impl Machine {
     }
 
     pub(super) fn set_broken(&mut self, fails_after: Option<Duration>) -> &'static str {
-        // An earlier version never gives way, so its program has to work.
-        self.program.fails_after = fails_after.filter(|_| !self.is_old);
+        // A plain contender never gives way, so its program has to work.
+        self.program.fails_after = fails_after.filter(|_| !self.is_plain);
         "has its program broken or mended"
     }
 
@@ -191,7 +191,7 @@ impl Machine {
     }
 
     pub(super) fn step_down(&mut self, now: Time) -> &'static str {
-        if !self.is_old {
+        if !self.is_plain {
             self.update(|placement| placement.step_down(now));
         }
         "steps down"
@@ -216,7 +216,7 @@ impl Machine {
             place_at,
             placement
                 .notes_due()
-                .filter(|_| self.session.is_some() && !self.is_old),
+                .filter(|_| self.session.is_some() && !self.is_plain),
             self.tick_at,
             self.claim_changes_at(),
             self.program.changes_at(),
@@ -274,7 +274,7 @@ impl Machine {
         let state = self
             .state
             .as_mut()
-            .filter(|_| self.session.is_some() && !self.is_old);
+            .filter(|_| self.session.is_some() && !self.is_plain);
         if let Some(placement) = state.map(service::Machine::placement_mut)
             && placement.notes_due().is_some_and(|at| at <= now)
         {
@@ -398,7 +398,7 @@ impl Machine {
         }
         let view = session.keys.view(NAME);
         let decision = match session.seat {
-            _ if !self.is_old => state.place(&view, session.seat, now),
+            _ if !self.is_plain => state.place(&view, session.seat, now),
             Seat::Outside => Decision::Join,
             Seat::Waiting(token) if view.status(NAME).token == Some(token) => Decision::Start,
             _ => Decision::Stay,
@@ -407,7 +407,7 @@ impl Machine {
         let (mut won, revision) = (None, cluster.revision);
         if let (Decision::Start, Seat::Waiting(token)) = (decision, session.seat) {
             let start = placement.start(&view, token, now, 0);
-            if !self.is_old {
+            if !self.is_plain {
                 cluster.put_json(ServiceKey::Start, &start, LeaseId::NONE, now);
             }
             (session.seat, won) = (Seat::Holding(token), Some(token));
@@ -415,7 +415,7 @@ impl Machine {
         let Candidacy {
             machine, priority, ..
         } = &self.candidacy;
-        let record = (!self.is_old).then(|| placement.record());
+        let record = (!self.is_plain).then(|| placement.record());
         if let Some(record) = record.filter(|record| session.published.as_ref() != Some(record)) {
             cluster.put_json(
                 ServiceKey::Candidate(session.lease),

@@ -17,7 +17,7 @@ pub(super) const DRILLED: Duration = Duration::from_secs(120);
 
 impl Plant {
     pub(super) fn try_maintenance(mut self) {
-        let has_old = std::mem::take(&mut self.machines[0].is_old);
+        let has_plain = std::mem::take(&mut self.machines[0].is_plain);
         self.machines
             .iter_mut()
             .for_each(|it| it.candidacy.is_permanent = true);
@@ -27,7 +27,7 @@ impl Plant {
         self.try_drill();
         self.try_pause();
         self.repair();
-        self.machines[0].is_old = has_old;
+        self.machines[0].is_plain = has_plain;
         self.machines[0].boot(self.now);
         let end = self.now + TROUBLE;
         while self.now < end {
@@ -50,8 +50,11 @@ impl Plant {
             .is_some_and(|it| it.state == DrillState::Running)
             && status.machine.is_some();
         if is_stuck {
-            // An earlier version has come by the service, and only an order ends the drill.
-            assert!(has_old, "{Convergence}: the drill does not end: {status:?}");
+            // A plain contender has come by the service, and only an order ends the drill.
+            assert!(
+                has_plain,
+                "{Convergence}: the drill does not end: {status:?}"
+            );
             self.cluster
                 .put_json(ServiceKey::Order, &self.order, LeaseId::NONE, self.now);
         }

@@ -65,7 +65,7 @@ struct Plant {
 impl Plant {
     fn new(seed: u64, traces: bool) -> Plant {
         let mut rng = Rng::new(seed);
-        let (keeps_running, has_check, has_old) =
+        let (keeps_running, has_check, has_plain) =
             (rng.chance(0.25), rng.chance(0.5), rng.chance(0.15));
         let failback = rng.chance(0.5).then(|| Duration::from_secs(rng.below(30)));
         let slowest = rng.spread(2_000, 400_000);
@@ -77,8 +77,8 @@ impl Plant {
                 candidacy.has_check,
                 candidacy.keeps_running,
             ) = (failback, has_check, keeps_running);
-            let is_old = has_old && !keeps_running && number == 0;
-            let mut machine = Machine::new(candidacy, is_old, seed.is_multiple_of(3));
+            let is_plain = has_plain && !keeps_running && number == 0;
+            let mut machine = Machine::new(candidacy, is_plain, seed.is_multiple_of(3));
             machine.program.ignores_sigterm = seed.is_multiple_of(5);
             machine
         });
@@ -98,7 +98,7 @@ impl Plant {
     fn with_files(mut self) -> Plant {
         let appends = self.rng.chance(0.5);
         for machine in &mut self.machines {
-            machine.is_old = false;
+            machine.is_plain = false;
             machine.directory = Some(files::Directory::new(&machine.candidacy.machine, appends));
         }
         self
@@ -154,7 +154,7 @@ impl Plant {
             ),
             4 => machine.set_unfit(!mends),
             5 => machine.step_down(now),
-            6 if !machine.is_old => {
+            6 if !machine.is_plain => {
                 machine.is_drained = !mends;
                 match mends {
                     true => self.cluster.delete(&ServiceKey::drain(&name), now),

@@ -23,7 +23,7 @@ const SETTLED: Duration = Duration::from_secs(11 * 60);
 impl Plant {
     pub(super) fn try_promises(mut self) {
         for machine in &mut self.machines {
-            (machine.is_old, machine.candidacy.has_trial) = (false, true);
+            (machine.is_plain, machine.candidacy.has_trial) = (false, true);
             machine.candidacy.definition = Some(definition("collect"));
             machine.program.check = machine
                 .program

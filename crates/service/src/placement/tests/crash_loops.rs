@@ -145,25 +145,24 @@ fn a_move_says_that_its_target_vanished_before_it_recorded_its_start() {
 }
 
 #[test]
-fn only_the_latest_machines_are_remembered_and_none_of_an_earlier_version() {
-    for (streaks, remembered) in [(Some(BTreeMap::new()), 16), (None, 0)] {
+fn only_the_latest_machines_are_remembered_and_none_without_a_record() {
+    for (has_record, remembered) in [(true, 16), (false, 0)] {
         let mut plant = Plant::of(&["a"]);
         plant.tell("a", |placement, _| placement.set_unfit(Some("no adapter")));
         for lease in (1_000_000..1_000_020).map(LeaseId) {
             let record = CandidateRecord {
                 machine: lease.to_string(),
-                streaks: streaks.clone(),
                 ..CandidateRecord::default()
             };
             let keys = [ServiceKey::Candidate(lease).of(NAME), entry(lease)];
-            for key in keys.clone() {
+            for key in keys.clone().into_iter().skip(usize::from(!has_record)) {
                 plant.put(key, &record, lease);
             }
             plant.settle();
             keys.into_iter().for_each(|key| plant.delete(key));
             plant.settle();
         }
-        let known = plant.machines["a"].placement.record().streaks.unwrap();
+        let known = plant.machines["a"].placement.record().streaks;
         assert_eq!(known.keys().filter(|name| *name != "a").count(), remembered);
     }
 }

@@ -88,7 +88,7 @@ fn a_standby_that_could_not_restore_the_files_is_unfit() {
 }
 
 #[test]
-fn a_standby_records_the_fault_of_a_holder_of_an_earlier_version_and_its_end() {
+fn a_standby_records_the_fault_of_a_holder_without_a_directory_and_its_end() {
     let mut plant = Plant::of(&["a", "b"]);
     plant.report("b", |_| {});
     let owed = |plant: &Plant| {
@@ -134,21 +134,6 @@ fn a_machine_without_a_directory_is_unfit_until_the_last_holder_has_none_either(
             if is_drained { "b" } else { "a" }
         );
     }
-}
-
-#[test]
-fn a_failing_holder_with_the_newest_files_does_not_give_way_to_an_earlier_version() {
-    let mut plant = Plant::with_custody(Some(Behind::default()));
-    let lease = LeaseId(1_000);
-    plant.put(
-        ServiceKey::Candidate(lease).of(NAME),
-        &serde_json::json!({ "machine": "old" }),
-        lease,
-    );
-    plant.put(entry(lease), &"old", lease);
-    plant.crash("a", 5, SECOND);
-    assert_eq!(plant.status().machine.unwrap(), "a");
-    assert!(plant.status().files_warnings[0].starts_with("old runs an earlier release"));
 }
 
 #[test]
