@@ -7,7 +7,7 @@ use std::os::unix::ffi::OsStringExt;
 
 use libfuzzer_sys::fuzz_target;
 use mqraft::fuzzing;
-use raft_over_mqtt::input;
+use raft_over_mqtt::__private::input;
 
 fuzz_target!(|data: &[u8]| match data.split_first() {
     Some((kind, text)) if kind % 4 == 0 => {

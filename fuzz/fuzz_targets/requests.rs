@@ -4,9 +4,12 @@
 
 use bytes::Bytes;
 use fuzz::Reader;
+use integrations::{
+    ApiRequest, Call, MAX_RESPONSE_TOPIC, OwnedPlace, Question, WriteAccess, answer_topic,
+    check_response_topic, request_sender,
+};
 use libfuzzer_sys::fuzz_target;
 use replica::{Action, KeyRange, Name, RESERVED, Target};
-use integrations::{ApiRequest, Call, MAX_RESPONSE_TOPIC, OwnedPlace, Question, WriteAccess, answer_topic, check_response_topic, request_sender};
 
 const ROOT: &str = "raft/plant-a";
 

@@ -41,8 +41,8 @@ pub fn message(reader: &mut Reader<'_>, term: Term) -> Message {
             stream: StreamId(reader.number()),
             match_index: Index(reader.number()),
             clock: raft::Time(0),
-released: None,
-vouches: false,
+            released: None,
+            vouches: false,
         }),
         6 => Body::Reject(Reject {
             round: Round(reader.number()),
@@ -75,8 +75,8 @@ pub fn answer(message: &Message) -> Option<Message> {
                 .last()
                 .map_or(append.prev.index, |entry| entry.index),
             clock: raft::Time(0),
-released: None,
-vouches: false,
+            released: None,
+            vouches: false,
         }),
         Body::SnapshotChunk(chunk) => Body::SnapshotProgress(SnapshotProgress {
             round: chunk.round,

@@ -217,12 +217,9 @@ async fn perform(
             let leadership = handles.node(on)?.raft.leadership().await?;
             return Ok(claimed(Claim::on_lead(leadership), number));
         }
-        Operation::BeginWork { gives_way } => {
-            let node = &handles.node(on)?.raft;
-            return made(Handle::Worker(Arc::new(match gives_way {
-                true => Worker::giving_way(node).await,
-                false => Worker::keeping_lead(node).await,
-            })));
+        Operation::BeginWork => {
+            let worker = Worker::giving_way(&handles.node(on)?.raft).await;
+            return made(Handle::Worker(Arc::new(worker)));
         }
         Operation::Lock {
             name,

@@ -113,9 +113,7 @@ pub(crate) enum Operation {
     /// Waits until the node is the only leader.
     Lead,
     /// The program is ready to run the leader's work. Releasing the handle finishes the work, and closing it cancels it.
-    BeginWork {
-        gives_way: bool,
-    },
+    BeginWork,
     /// Waits for a place in a lock, or without `wait` takes one only if it is free.
     Lock {
         name: String,

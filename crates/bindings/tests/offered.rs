@@ -63,8 +63,7 @@ node.rs       set_metric          setMetric
 node.rs       set_keys            - a restart takes a new key from its file; the other nodes go on meanwhile
 node.rs       leader_metric       leaderMetric
 node.rs       presence_manager    nodes
-node.rs       set_config_problem  - as `set_config_trouble`
-node.rs       set_config_trouble  - for `mqraft`, whose node has a configuration file
+node.rs       set_config_problem  - for `mqraft`, whose node has a configuration file
 node.rs       status              status
 node.rs       watch_status        change
 node.rs       rejections          - for operators: `mqraft node -o json` has it
@@ -111,12 +110,8 @@ elect.rs      ephemeral           ephemeral
 elect.rs      take_over           takeOver
 lead.rs       try_lead            tryLead
 lead.rs       set_unresponsive    stallTimeout
-lead.rs       lead                whileLeader
-lead.rs       while_leader        whileLeader
-lead.rs       spawn_lead          whileLeader
+lead.rs       lead                - tryLead returns a value too
 lead.rs       step_down           stepDown
-lead.rs       report_failure      - whileLeader calls it when its work throws
-lead.rs       resume_after_pause  - earlier versions of whileLeader called it
 kv.rs         with_timeout        timeout
 kv.rs         timeout             timeout
 kv.rs         with_timeout_or_longer - for `mqraft run`; a request without a timeout follows the link

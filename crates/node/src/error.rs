@@ -21,6 +21,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+#[doc(no_inline)]
+pub use getrandom::Error as RandomError;
 #[doc(inline)]
 pub use mqtt::{
     Answer, DisconnectReason, OptionsError, ProxyError, TlsError, TlsFault, UrlError, VersionError,

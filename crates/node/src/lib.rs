@@ -96,7 +96,6 @@ mod brokers;
 mod client;
 mod clock;
 mod cluster;
-mod compat;
 mod direct;
 mod files;
 mod integrations;
@@ -115,10 +114,6 @@ pub use brokers::connection::Mqtt;
 pub use bytes::Bytes;
 pub use client::Client;
 pub use cluster::{Cluster, Leader};
-// Without `no_inline`, rustdoc lists these names although they are hidden.
-#[doc(no_inline)]
-#[doc(hidden)]
-pub use compat::*;
 #[doc(inline)]
 pub use error::{Error, ErrorKind, Result};
 pub use files::key_file::KeyFile;

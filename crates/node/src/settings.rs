@@ -21,7 +21,7 @@ macro_rules! settings_table {
             /// URL of the broker, such as mqtt://broker.example:1883. The scheme is mqtt, mqtts, ws or wss, and the
             /// port is optional. If you repeat the flag, all brokers are used at once, so that one may fail.
             /// direct://HOST:PORT connects to a node's --direct port instead
-            broker: Vec<String> { value: "URL", split: $crate::input::urls };
+            broker: Vec<String> { value: "URL", split: $crate::__private::input::urls };
             /// User name for the broker
             username: String { value: "NAME" } option username;
             /// File with the password for the broker
@@ -68,7 +68,7 @@ macro_rules! settings_table {
             id: String { value: "ID", default: "the host name" } option id;
             /// Names of the voting nodes of a new cluster, such as gw-1,gw-2,gw-3. Give every node the same list.
             /// All of them must be online for the first start. A node that is not in the list joins as an observer
-            voters: Vec<String> { value: "A,B,C", split: $crate::input::words }
+            voters: Vec<String> { value: "A,B,C", split: $crate::__private::input::words }
                 option voters => |node, names| node.voters(names);
             /// Forms a new cluster from the first N nodes that are started with the same N. Prefer --voters: if 2N
             /// nodes are ever started with --expect and cannot all reach each other, they may form two clusters. A
@@ -135,7 +135,7 @@ macro_rules! settings_table {
             /// Keeps the number of voters at 3, 5 or 7: an observer replaces a voter that is unreachable for
             /// --autopilot-dwell
             autopilot: u32 { value: "N", default: "off" }
-                option autopilot => |node, voters| node.autopilot($crate::Autopilot::of(voters as usize));
+                option autopilot => |node, voters| node.autopilot($crate::config::Autopilot::of(voters as usize));
             /// How long a voter must be unreachable, and an observer online, before --autopilot swaps them
             autopilot_dwell: Time { value: "TIME", default: "5m" };
             /// Leads a fleet of node-raft-over-mqtt 1.2.1 nodes whose certificates have this common name

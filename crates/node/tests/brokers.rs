@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use raft_over_mqtt::{Client, KeyRing, Kv, Mqtt, RaftNode, Status};
+use raft_over_mqtt::config::KeyRing;
+use raft_over_mqtt::kv::Kv;
+use raft_over_mqtt::{Client, Mqtt, RaftNode, Status};
 use testkit::{Broker, TempDir};
 use tokio::task::JoinHandle;
 

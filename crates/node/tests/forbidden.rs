@@ -4,7 +4,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use mqtt::{Event, Properties, Qos};
-use raft_over_mqtt::{Probe, RaftNode, WriteAccess};
+use raft_over_mqtt::__private::Probe;
+use raft_over_mqtt::RaftNode;
+use raft_over_mqtt::config::WriteAccess;
 use testkit::{Broker, SlowPath, Text, require_mosquitto, sized, wait_for_async};
 
 use crate::common::{NAMES, mqtt, start_all, subscribe, until, voter, within};
@@ -250,7 +252,7 @@ async fn a_prefix_with_a_dollar_that_the_broker_drops_is_named() {
     require_mosquitto!();
     let dir = testkit::temp_dir();
     let broker = Broker::builder().acl("topic readwrite #\n").start();
-    let mqtt = mqtt(&broker.url()).version(raft_over_mqtt::Version::V311);
+    let mqtt = mqtt(&broker.url()).version(raft_over_mqtt::config::Version::V311);
     let node = RaftNode::elect(mqtt, "gw-1")
         .expect("a name")
         .prefix("$raft");

@@ -1,12 +1,10 @@
 //! What a program can do with the library's types beside calling them: name, print and match them.
 
-use std::panic::{RefUnwindSafe, UnwindSafe};
-
-use raft_over_mqtt::{
-    Client, ClusterKey, Error, FoundError, KeyError, Mqtt, OpenError, OptionsError,
-    OtherPrefixError, PrefixError, RaftNode, RandomError, RequestError, SavedError, TlsError,
-    TopicLengthError, UrlError, WriteError,
+use raft_over_mqtt::error::{
+    FoundError, KeyError, OpenError, OptionsError, OtherPrefixError, PrefixError, RandomError,
+    RequestError, SavedError, TlsError, TopicLengthError, UrlError, WriteError,
 };
+use raft_over_mqtt::{ClusterKey, Error, Mqtt, RaftNode};
 use testkit::Text;
 
 /// Each type within an error has a name, so that a program can match it and hand it on.
@@ -33,16 +31,6 @@ fn an_error_is_matched_down_to_its_ground() {
     let error = Mqtt::new("mqtt://").expect_err("no host");
     assert_eq!(ground(error).as_deref(), Some("no host"));
     assert_eq!(ground(Error::Busy), None);
-}
-
-#[test]
-fn settings_and_clients_can_be_used_across_a_caught_panic() {
-    fn is_unwind_safe<T: UnwindSafe + RefUnwindSafe>() {}
-    is_unwind_safe::<Client>();
-    is_unwind_safe::<raft_over_mqtt::Cluster>();
-    let mqtt = Mqtt::new("mqtt://127.0.0.1").expect("a URL");
-    let shown = std::panic::catch_unwind(|| format!("{mqtt:?}"));
-    shown.expect("no panic").assert_contains("127.0.0.1");
 }
 
 #[test]

@@ -4,7 +4,9 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
 use mqtt::Qos;
-use raft_over_mqtt::{LEGACY_ROLE, LegacyStatus, PresenceChange, PresenceEvent, RaftNode};
+use raft_over_mqtt::RaftNode;
+use raft_over_mqtt::admin::LegacyStatus;
+use raft_over_mqtt::presence::{LEGACY_ROLE, PresenceChange, PresenceEvent};
 use testkit::{Broker, LegacyProcess};
 
 use crate::common::{self, NAMES, mqtt, start_all, subscribe, voter};

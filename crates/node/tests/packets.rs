@@ -4,7 +4,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use raft_over_mqtt::{Client, KeyEvent, KeyRange, Kv, NodeBuilder, RaftNode};
+use raft_over_mqtt::kv::{KeyEvent, KeyRange, Kv};
+use raft_over_mqtt::{Client, NodeBuilder, RaftNode};
 use testkit::{Broker, SlowPath, TempDir, require_mosquitto, wait_for_answer};
 use tokio::task::JoinSet;
 

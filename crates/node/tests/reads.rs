@@ -1,7 +1,8 @@
 //! Clients that read much at once.
 
 use mqtt::{Event, Qos};
-use raft_over_mqtt::{Client, Kv};
+use raft_over_mqtt::Client;
+use raft_over_mqtt::kv::Kv;
 use testkit::{Broker, sized};
 use tokio::task::JoinSet;
 

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use raft_over_mqtt::config::KeyRing;
 use raft_over_mqtt::presence::Observer;
-use raft_over_mqtt::{Client, KeyRing, Mqtt, RaftNode};
+use raft_over_mqtt::{Client, Mqtt, RaftNode};
 use testkit::{Broker, Certificates};
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream};

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use raft_over_mqtt::{Client, Error, KeyRange, MAX_VALUE, RaftNode, Session};
+use raft_over_mqtt::coordination::Session;
+use raft_over_mqtt::kv::{KeyRange, MAX_VALUE};
+use raft_over_mqtt::{Client, Error, RaftNode};
 use testkit::{Broker, TempDir, temp_dir};
 use tokio::io::AsyncWriteExt;
 use tokio::net::UnixStream;

@@ -2,7 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use raft_over_mqtt::{Client, KeyRange};
+use raft_over_mqtt::Client;
+use raft_over_mqtt::kv::KeyRange;
 use testkit::{Broker, sized};
 use tokio::sync::mpsc;
 

@@ -1,4 +1,4 @@
-// The context's keys on a real cluster: what a change costs, what an interrupted writer leaves, and an upgrade.
+// The context's keys on a real cluster: what a change costs, what an interrupted writer leaves, and old records.
 
 const assert = require('node:assert/strict');
 const { randomBytes, randomUUID } = require('node:crypto');
@@ -9,7 +9,6 @@ const { deserialize, serialize } = require('node-red-contrib-raft-over-mqtt/cont
 const { cut, recut } = require('node-red-contrib-raft-over-mqtt/context/parts.js');
 const { Records } = require('node-red-contrib-raft-over-mqtt/context/records.js');
 const { Writer } = require('node-red-contrib-raft-over-mqtt/context/writer.js');
-const released = require('./released-records.js');
 const { endAll, mosquitto, temporary, until } = require('./support.js');
 
 let raft;
@@ -127,32 +126,19 @@ test('a standby and a successor have all keys of a set or none, wherever the wri
   assert.ok(wasFinishedBySuccessor);
 });
 
-test('the last release and this one follow each other, and take over from each other', async () => {
-  const values = { 'f/small': new Date(7), 'f/middle': readings(200), 'f/large': readings(3_000) };
-  const slide = () => {
-    for (const list of [values['f/middle'], values['f/large']]) list.push(list.shift());
-  };
-  const old = new released.Records(raft, 'mixed/');
-  for (let round = 0; round < 2; round++) {
-    await old.takeOver(randomUUID(), (await old.writer())?.modified ?? 0);
-    const read = await old.read();
-    assert.deepEqual([decoded(read), read.unused], [round === 0 ? {} : values, []]);
-    const standby = collect(new Records(raft, 'mixed/').follow());
-    await until('the standby has read', () => standby.all.length > 0);
-    slide();
-    await old.store(encoded(values, v8.serialize));
-
-    const { writer, found } = await writing('mixed/');
-    await standby.ended;
-    assert.deepEqual([found, Object.assign(...standby.all.map(decoded))], [values, values]);
-    const changes = old.changes((await old.read()).revision);
-    for (let change = 0; change < 3; change++) {
-      slide();
-      await writer.store(encoded(values), true);
-      const seen = new Map();
-      while (seen.size < 3) seen.set(...(await changes.next()).value);
-      assert.deepEqual(decoded({ values: seen }), values);
-    }
-    await changes.return();
+test('a writer takes over values without stamps, whose parts are named by a UUID', async () => {
+  const values = { 'f/small': new Date(7), 'f/large': readings(3_000) };
+  const [upload, large, size] = [randomUUID(), v8.serialize(values['f/large']), 48 * 1024];
+  for (let at = 0; at < large.length; at += size) {
+    await raft.put(`old/part/${upload}/${String(at / size).padStart(4, '0')}`, large.subarray(at, at + size));
   }
+  await raft.put('old/value/f/large', `${upload} ${large.length}`);
+  await raft.put('old/value/f/small', v8.serialize(values['f/small']));
+  await raft.put('old/writer', randomUUID());
+
+  const { writer, found } = await writing('old/');
+  assert.deepEqual(found, values);
+  values['f/large'].push(values['f/large'].shift());
+  await writer.store(encoded(values), true);
+  assert.deepEqual((await writing('old/')).found, values);
 });

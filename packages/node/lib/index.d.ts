@@ -657,14 +657,6 @@ export class RaftNode extends State<NodeEvents> {
     options?: Cancel,
   ): Promise<T | undefined>;
   /**
-   * Runs `work` whenever this node leads.
-   *
-   * @deprecated Use {@link tryLead}, which takes the same arguments. It lets another node take over when the work
-   * returns or is cancelled, whereas this call keeps the lead. When the node stops, `tryLead` resolves with
-   * `undefined`, whereas this call rejects with `CLOSED`.
-   */
-  whileLeader<T>(work: (signal: AbortSignal, token: number, kv: Kv) => T | Promise<T>, options?: Cancel): Promise<T>;
-  /**
    * Waits until this node leads. Prefer {@link tryLead}, which also reports a failure and waits for the next lead.
    * Release the claim when its signal is aborted: the successor waits up to 10 s for that.
    */

@@ -42,7 +42,7 @@ class RaftNode extends State {
   #peers = new Map();
   /** Presence listeners that have yet to hear of those nodes. */
   #lateListeners = [];
-  /** The handles of the running calls of `tryLead` and `whileLeader`. */
+  /** The handles of the running calls of `tryLead`. */
   #workers = new Set();
 
   constructor(options, id) {
@@ -257,15 +257,6 @@ class RaftNode extends State {
 
   /** Runs `work(signal, token, leader)` whenever this node leads. Another node takes over however this call ends. */
   async tryLead(work, options) {
-    return this.#work(work, options, true);
-  }
-
-  /** @deprecated Use `tryLead`. With this call, the node keeps the lead unless the work throws. */
-  async whileLeader(work, options) {
-    return this.#work(work, options, false);
-  }
-
-  async #work(work, options, givesWay) {
     checkWork(work);
     const given = known(options, []);
     let worker = {};
@@ -273,7 +264,7 @@ class RaftNode extends State {
     // A node of the 1.2.1 API may restart meanwhile. If the node does not run, `leadership` says so or waits for it.
     const declare = async () => {
       if (worker.handle && worker.on === this.#handle) return;
-      const begun = await this._ask({ op: 'beginWork', givesWay }).catch(() => {});
+      const begun = await this._ask({ op: 'beginWork' }).catch(() => {});
       if (!begun) return;
       close();
       worker = { handle: begun.handle, on: this.#handle };
@@ -295,7 +286,7 @@ class RaftNode extends State {
       if (worker.handle) await ask({ op: 'release', on: worker.handle });
       return result;
     } catch (error) {
-      if (worker.handle && isStopped && givesWay) return undefined;
+      if (worker.handle && isStopped) return undefined;
       if (worker.handle && !isStopped && !given.signal?.aborted) native().crashed(worker.handle);
       throw error;
     } finally {

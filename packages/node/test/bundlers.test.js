@@ -14,7 +14,7 @@ const PROGRAM = `
   import { RaftNode } from 'node-raft-over-mqtt';
   const [broker, cluster] = process.argv.slice(2);
   RaftNode.start({ broker, cluster, id: 'a', voters: ['a'], dataDir: cluster, insecure: true })
-    .then((node) => node.whileLeader(() => console.log('leads')))
+    .then((node) => node.tryLead(() => console.log('leads')))
     .catch((error) => console.log(error.code, error.message))
     .then(() => process.exit());`;
 

@@ -244,7 +244,7 @@ async function members() {
     tokens.push(token);
     return new Promise((resolve) => signal.addEventListener('abort', resolve));
   };
-  const working = node.whileLeader(work).catch((error) => error.code);
+  const working = node.tryLead(work);
   await until(() => tokens.length === 1);
   node.electionTimeout = 2_000;
   node.heartbeatInterval = 500;
@@ -264,7 +264,7 @@ async function members() {
   presenceManager.presenceInterval = 2_000;
   await new Promise((resolve) => setTimeout(resolve, 500));
   assert.equal(node.status(), null);
-  assert.equal(await working, 'CLOSED');
+  assert.equal(await working, undefined);
   node.logFunction = () => fail('log');
   await node.start();
   await until(() => node.isLeader());

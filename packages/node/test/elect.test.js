@@ -68,10 +68,10 @@ describe('elect', { concurrency: 4 }, () => {
     test(`work that ${how} gives up the lead until it is started again`, async (t) => {
       const [a, b] = await pair(t);
       const { token: before } = a.status();
-      await assert.rejects(a.whileLeader(work), /the port is gone/);
+      await assert.rejects(a.tryLead(work), /the port is gone/);
       await until('the other leads', () => b.isLeader());
       await assertKeepsLead(b);
-      const token = await a.whileLeader((_, token) => token, { signal: AbortSignal.timeout(30_000) });
+      const token = await a.tryLead((_, token) => token, { signal: AbortSignal.timeout(30_000) });
       assert.ok(token > before);
     });
   }
@@ -115,29 +115,17 @@ describe('elect', { concurrency: 4 }, () => {
     assert.equal(heard[0], 'b arrived');
   });
 
-  test('work that returns or is cancelled keeps the lead', async (t) => {
-    const [a] = await pair(t);
-    await a.whileLeader(() => {});
-    const stop = new AbortController();
-    const cancelled = (signal) => {
-      stop.abort();
-      signal.throwIfAborted();
-    };
-    await assert.rejects(a.whileLeader(cancelled, { signal: stop.signal }), { name: 'AbortError' });
-    await assertKeepsLead(a);
-  });
-
   test('a node whose work has failed works again if no other node is left', async (t) => {
     const [a, b] = await pair(t);
     await b.stop();
-    await assert.rejects(a.whileLeader(fail), /the port is gone/);
-    assert.equal(await a.whileLeader(() => 'again', { signal: AbortSignal.timeout(8_000) }), 'again');
+    await assert.rejects(a.tryLead(fail), /the port is gone/);
+    assert.equal(await a.tryLead(() => 'again', { signal: AbortSignal.timeout(8_000) }), 'again');
   });
 
   test('work can step down, and begins anew when that is ended', async (t) => {
     const [a, b] = await pair(t);
     let times = 0;
-    const working = a.whileLeader(async (signal) => {
+    const working = a.tryLead(async (signal) => {
       if (++times > 1) return;
       await a.stepDown();
       if (!signal.aborted) await once(signal, 'abort');
@@ -166,7 +154,7 @@ describe('elect', { concurrency: 4 }, () => {
   test('options override the defaults', async () => {
     const [dataDir, clusterKey] = [temporary(), generateKey()];
     const node = await RaftNode.elect(broker.url, 'x', { cluster: 'own', dataDir, clusterKey, tags: { room: 'hall' } });
-    await node.whileLeader(() => {});
+    await node.tryLead(() => {});
     assert.deepEqual(node.nodes()[0].tags, { room: 'hall' });
     await node.stop();
     assert.ok(fs.existsSync(path.join(dataDir, 'identity')));

@@ -19,7 +19,7 @@ async function main() {
   say({ started: true });
   if (claims) {
     // Nothing catches what these fail with.
-    node.whileLeader((signal) => new Promise((resolve) => signal.addEventListener('abort', resolve)));
+    node.tryLead((signal) => new Promise((resolve) => signal.addEventListener('abort', resolve)));
     (async () => {
       for await (const change of node.watch('door')) say({ change });
     })();

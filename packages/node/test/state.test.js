@@ -217,7 +217,7 @@ test('work runs on the only leader, and is told to stop when another is to lead'
   const next = nodes.find((node) => node !== leader);
   const told = [];
   const stop = new AbortController();
-  const working = leader.whileLeader(
+  const working = leader.tryLead(
     (signal, token) =>
       new Promise((resolve) => {
         told.push(token);
@@ -298,7 +298,7 @@ test('an argument of the wrong kind is refused, and nothing is done', async () =
     [() => a.txn(new Map([['then', []]])), /cannot be a Map/],
     [() => a.watch('x', { current: 'no' }).next(), /expected a boolean/],
     [() => a.watch('x', { current: true, from: 1 }).next(), /not both/],
-    [() => a.whileLeader(Promise.resolve()), /must be a function, not a Promise/],
+    [() => a.tryLead(Promise.resolve()), /must be a function, not a Promise/],
     [() => a.whileElected('x', () => {}), /must be a function, not undefined/],
     [() => a.consume('x', () => {}), /the handler, after the name and the filters, must be a function/],
     [async () => (await a.candidate('x', 'a')).setUnfit(false), /`setFit\(\)`/],

@@ -17,7 +17,7 @@ export async function modern(signal: AbortSignal): Promise<void> {
   const changes = node.watch('door', { from: (await node.watch('door').begun) + 1 });
   await changes.return();
   const sum: number = await node.add('sum', 2n ** 60n);
-  const count: number = await node.whileLeader(async (until, token) => (until.aborted ? 0 : token));
+  const count: number | undefined = await node.tryLead(async (until, token) => (until.aborted ? 0 : token));
   await using lock = await node.lock('press-7', { signal });
   const candidate = await node.candidate('pump', 'gw-1', { priority: 150, failback: 30_000 });
   await candidate.whileElected(() => candidate.setUnfit('no adapter'), { signal });

@@ -51,7 +51,7 @@ def test_an_argument_of_the_wrong_kind_is_refused(options):
             lambda: node.request("get"),
             lambda: node.request({"op": "get", "key": b"a"}),
             lambda: node.watch("a", since=1, current=True),
-            lambda: node.while_leader(coroutine),
+            lambda: node.try_lead(coroutine),
             lambda: node.while_elected("a", "x", None),
             lambda: node.candidate("a", "x").set_unfit(False),
         ]:
@@ -94,15 +94,3 @@ sync.RaftNode.elect("mqtt://a", "a", metric=1).step_down(5)
 sync.RaftNode.elect("mqtt://a", "a", metrik=1)"""
     report = api.run(["--strict", "--cache-dir", os.devnull, "-c", program])[0]
     assert [line.split(":")[1] for line in report.splitlines() if "error:" in line] == ["3", "4", "6"]
-
-
-def test_only_type_checkers_report_the_deprecated_call():
-    program = """from raft_over_mqtt import RaftNode, sync
-RaftNode.while_leader
-sync.RaftNode.while_leader
-RaftNode.try_lead, sync.RaftNode.try_lead, RaftNode.is_leader"""
-    report = api.run(["--enable-error-code", "deprecated", "--cache-dir", os.devnull, "-c", program])[0]
-    assert [line.split(":")[1] for line in report.splitlines() if "Use `try_lead`" in line] == ["2", "3"]
-    # A wrapper could warn, and would hide that this is a coroutine function.
-    assert inspect.iscoroutinefunction(raft_over_mqtt.RaftNode.while_leader)
-    assert not hasattr(sync.RaftNode.while_leader, "__wrapped__")

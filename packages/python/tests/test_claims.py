@@ -249,7 +249,7 @@ def test_work_that_fails_by_itself_is_not_begun_anew(cluster, tmp_path):
 
             # Each call waits for an election, and then for 2.5 s to see whether its own claim has ended too.
             with pytest.raises(LeaseEnded):
-                await soon(node.while_leader(work), 30)
+                await soon(node.try_lead(work), 30)
             with pytest.raises(LeaseEnded):
                 await soon(node.while_elected("press", "x", work), 30)
             assert times == 2

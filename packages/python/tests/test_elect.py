@@ -42,10 +42,10 @@ def test_work_that_raises_gives_up_the_lead_until_it_is_started_again(cluster, o
     with sync.RaftNode.elect(**cluster, id="a", metric=10) as best:
         wait_until_best_leads(best)
         with pytest.raises(ZeroDivisionError):
-            best.while_leader(lambda _: 1 / 0)
+            best.try_lead(lambda _: 1 / 0)
         until("the other leads", other.is_leader)
         assert keeps_lead(other)
-        assert best.while_leader(lambda _: "again") == "again"
+        assert best.try_lead(lambda _: "again") == "again"
 
 
 def test_the_best_node_leads_only_while_it_is_in_try_lead(cluster):
@@ -115,18 +115,8 @@ async def awaits_something_cancelled(_):
 def test_a_coroutine_that_fails_gives_up_the_lead(cluster, other, work, error):
     async def story(best):
         with pytest.raises(error):
-            await best.while_leader(work)
+            await best.try_lead(work)
         await asyncio.to_thread(until, "the other leads", other.is_leader)
-
-    with_best(cluster, story)
-
-
-def test_work_that_returns_or_is_cancelled_keeps_the_lead(cluster, other):
-    async def story(best):
-        await best.while_leader(lambda _: asyncio.sleep(0))
-        with pytest.raises(asyncio.TimeoutError):
-            await asyncio.wait_for(best.while_leader(lambda _: asyncio.Event().wait()), 0.5)
-        assert await asyncio.to_thread(keeps_lead, best)
 
     with_best(cluster, story)
 

@@ -157,7 +157,7 @@ def test_without_asyncio(cluster, tmp_path):
             break
         with node.lock("press-7") as lock:
             assert lock.token > 0
-        assert node.while_leader(lambda held: held.token) == lead.token
+        assert node.try_lead(lambda held: held.token) == lead.token
 
 
 def members(run, cluster, directory, **more):

@@ -52,9 +52,9 @@ def test_work_that_failed_with_its_lead_begins_anew(cluster, tmp_path):
             return "done"
 
     with alone(cluster, tmp_path) as node:
-        assert node.while_leader(work) == "done"
+        assert node.try_lead(work) == "done"
         with pytest.raises(OptionError):
-            node.while_leader(lambda _lead: node.put("door", "open", timeout=-1))
+            node.try_lead(lambda _lead: node.put("door", "open", timeout=-1))
 
 
 def test_work_of_the_elected_begins_anew_with_the_election(own_broker, tmp_path):

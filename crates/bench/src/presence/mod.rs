@@ -10,7 +10,7 @@ use std::process::{Command, Stdio};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use raft_over_mqtt::{KeyEvent, KeyRange, Kv, RangeRequest, Watch};
+use raft_over_mqtt::kv::{KeyEvent, KeyRange, Kv, RangeRequest, Watch};
 use testkit::{Nodes, Process, Usage};
 
 use crate::command::program;

@@ -11,7 +11,9 @@ use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use raft_over_mqtt::{Client, ClusterKey, KeyRing, Kv, Mqtt, NodeBuilder, RaftNode};
+use raft_over_mqtt::config::KeyRing;
+use raft_over_mqtt::kv::Kv;
+use raft_over_mqtt::{Client, ClusterKey, Mqtt, NodeBuilder, RaftNode};
 use testkit::runtime;
 use tokio::runtime::{Handle, Runtime};
 use tokio::sync::oneshot;

@@ -5,7 +5,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use raft_over_mqtt::{Client, Kv, NodeStatus, Probe};
+use raft_over_mqtt::__private::Probe;
+use raft_over_mqtt::Client;
+use raft_over_mqtt::admin::NodeStatus;
+use raft_over_mqtt::kv::Kv;
 use testkit::{Broker, Builder, Nodes};
 use tokio::runtime::Runtime;
 

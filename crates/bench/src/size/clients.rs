@@ -2,7 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use raft_over_mqtt::{KeyEvent, KeyRange, Kv, Session};
+use raft_over_mqtt::coordination::Session;
+use raft_over_mqtt::kv::{KeyEvent, KeyRange, Kv};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 

@@ -3,7 +3,7 @@
 use std::fs;
 use std::time::{Duration, Instant};
 
-use raft_over_mqtt::Kv;
+use raft_over_mqtt::kv::Kv;
 use testkit::Node;
 
 use super::Figure;

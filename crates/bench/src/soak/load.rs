@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-use raft_over_mqtt::{KeyEvent, KeyRange, Kv};
+use raft_over_mqtt::kv::{KeyEvent, KeyRange, Kv};
 use tokio::task::JoinHandle;
 use tokio::time::{MissedTickBehavior, interval_at};
 
@@ -272,7 +272,7 @@ async fn write(kv: Kv, first: usize, notes: Arc<Notes>) {
     }
 }
 
-async fn hear(mut watch: raft_over_mqtt::Watch, notes: Arc<Notes>) {
+async fn hear(mut watch: raft_over_mqtt::kv::Watch, notes: Arc<Notes>) {
     loop {
         match watch.next().await {
             Ok(KeyEvent::Put(pair)) => notes.heard(Stamp::of(&pair.value)),

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use raft_over_mqtt::Kv;
+use raft_over_mqtt::kv::Kv;
 use raft_over_mqtt::state_machine::{Replicated, StateMachine};
 use serde::{Deserialize, Serialize};
 use testkit::Usage;

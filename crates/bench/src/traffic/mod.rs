@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use raft_over_mqtt::Observer;
+use raft_over_mqtt::presence::Observer;
 use testkit::Nodes;
 
 use crate::counters::{Counters, PACKETS};

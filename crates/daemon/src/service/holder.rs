@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use raft_over_mqtt::__private::Queue;
+use raft_over_mqtt::__private::reserved::LOCK_HOLDERS;
 use raft_over_mqtt::coordination::Session;
 use raft_over_mqtt::kv::{Action, KeyEvent, KeyRange, KeyValue, LeaseId, Transaction};
-use raft_over_mqtt::{Bytes, Error, LOCK_HOLDERS};
+use raft_over_mqtt::{Bytes, Error};
 
 use super::settings::Settings;
 

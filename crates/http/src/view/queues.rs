@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use raft_over_mqtt::__private::{Queue, reserved};
-use raft_over_mqtt::LOCK_HOLDERS;
+use raft_over_mqtt::__private::Queue;
+use raft_over_mqtt::__private::reserved::{self, LOCK_HOLDERS};
 use raft_over_mqtt::kv::{KeyEvent, KeyValue};
 use serde_json::{Value, json};
 

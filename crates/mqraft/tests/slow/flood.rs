@@ -6,7 +6,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use raft_over_mqtt::{Client, Error, KeyRing, Kv, Mqtt, Session};
+use raft_over_mqtt::config::KeyRing;
+use raft_over_mqtt::coordination::Session;
+use raft_over_mqtt::kv::Kv;
+use raft_over_mqtt::{Client, Error, Mqtt};
 use testkit::{Bench, PATIENCE, Process};
 use tokio::task::JoinSet;
 

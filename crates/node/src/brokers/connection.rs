@@ -273,7 +273,7 @@ impl Mqtt {
         self.each(|options| options.keep_alive = keep_alive)
     }
 
-    /// Derives a client's reconnect delay, default keep-alive and [`Kv::election_ttl`](crate::Kv::election_ttl) from a
+    /// Derives a client's reconnect delay, default keep-alive and [`Kv::election_ttl`](crate::kv::Kv::election_ttl) from a
     /// failover time. For a node, use [`NodeBuilder::failover`](crate::NodeBuilder::failover).
     pub fn failover(mut self, failover: Failover) -> Mqtt {
         self.failover = Some(failover);

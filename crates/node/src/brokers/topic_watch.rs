@@ -19,7 +19,8 @@ const PATIENCE: Duration = Duration::from_secs(5);
 ///
 /// ```no_run
 /// use std::time::Duration;
-/// use raft_over_mqtt::{Heard, Mqtt, TopicWatch};
+/// use raft_over_mqtt::Mqtt;
+/// use raft_over_mqtt::__private::{Heard, TopicWatch};
 ///
 /// # async fn example() -> raft_over_mqtt::Result<()> {
 /// let mut watch = TopicWatch::connect(Mqtt::new("mqtt://127.0.0.1")?, "plant/+/state").await?;

@@ -12,7 +12,6 @@ mod nodes;
 mod own_node;
 #[cfg(unix)]
 mod relay;
-pub(crate) mod remote;
 mod survey;
 mod take_over;
 mod task;

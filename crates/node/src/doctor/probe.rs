@@ -19,7 +19,8 @@ const RETAINED: Duration = Duration::from_millis(500);
 ///
 /// ```no_run
 /// use std::time::{Duration, Instant};
-/// use raft_over_mqtt::{Mqtt, Probe};
+/// use raft_over_mqtt::Mqtt;
+/// use raft_over_mqtt::__private::Probe;
 ///
 /// # async fn example() -> raft_over_mqtt::Result<()> {
 /// let mqtt = Mqtt::new("mqtt://127.0.0.1:1883")?;
@@ -36,10 +37,6 @@ pub struct Probe {
     publisher: Publisher,
     events: Events,
 }
-
-// A publisher can hold a closure, but that of a probe holds none.
-impl std::panic::UnwindSafe for Probe {}
-impl std::panic::RefUnwindSafe for Probe {}
 
 /// A message that a [`Probe`] received.
 #[derive(Clone, Debug, PartialEq, Eq)]

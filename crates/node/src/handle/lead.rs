@@ -2,12 +2,9 @@
 
 use std::hash::{BuildHasher, RandomState};
 use std::mem::discriminant;
-use std::sync::Arc;
 use std::time::Duration;
 
-use mqtt::rt;
 use tokio::sync::oneshot;
-use tokio::task::JoinHandle;
 
 use crate::clock;
 use crate::error::{Error, Result};
@@ -150,61 +147,6 @@ impl RaftNode {
         taken.await.map_err(|_| Error::Closed)
     }
 
-    /// Like [`lead`](RaftNode::lead), for a closure that returns a future.
-    ///
-    /// # Errors
-    ///
-    /// Returns an error if the node stops before the work finishes.
-    #[deprecated(
-        since = "0.5.0",
-        note = "use `try_lead`, or `lead` to return a value and keep the lead afterwards"
-    )]
-    pub async fn while_leader<F, W, T>(&self, mut work: F) -> Result<T>
-    where
-        F: FnMut(Arc<Leadership>) -> W,
-        W: Future<Output = T>,
-    {
-        let worker = Worker::keeping_lead(self).await;
-        loop {
-            let leadership = Arc::new(self.leadership().await?);
-            let working = worker.attempt(&leadership, || work(Arc::clone(&leadership)), is_err);
-            if let Some(done) = working.await {
-                return Ok(done);
-            }
-        }
-    }
-
-    /// Like [`lead`](RaftNode::lead), but runs in a new tokio task.
-    ///
-    /// The closure is cloned each time that the node becomes leader, so it can move what it has captured into its future.
-    /// The task keeps the node running until the work finishes, the task is aborted, or the node is shut down.
-    ///
-    /// # Panics
-    ///
-    /// Panics if it is called outside a tokio runtime.
-    #[deprecated(
-        since = "0.5.0",
-        note = "pass `try_lead` to `tokio::spawn`, or `lead` to return a value and keep the lead afterwards"
-    )]
-    #[expect(deprecated, reason = "both calls are deprecated")]
-    pub fn spawn_lead<F, W>(&self, work: F) -> JoinHandle<Result<W::Output>>
-    where
-        F: FnOnce(Arc<Leadership>) -> W + Clone + Send + 'static,
-        W: Future<Output: Send> + Send + 'static,
-    {
-        let node = self.clone();
-        rt::spawn(async move {
-            node.while_leader(move |leadership| work.clone()(leadership))
-                .await
-        })
-    }
-
-    /// Gives up the lead as [`lead`](RaftNode::lead) does when its work fails. For the packages in other languages.
-    #[doc(hidden)]
-    pub fn report_failure(&self) {
-        self.on_work_failed(None);
-    }
-
     pub(crate) fn on_work_failed(&self, consumer: Option<&str>) {
         self.shared()
             .work()
@@ -212,12 +154,6 @@ impl RaftNode {
             .on_failure(consumer, clock::now());
         self.wake();
         self.shared().save_work();
-    }
-
-    /// Ends a failure without starting any work. Earlier versions of the packages called this.
-    #[doc(hidden)]
-    pub async fn resume_after_pause(&self) {
-        Worker::keeping_lead(self).await.finish(false);
     }
 
     /// Ranks this node last while its program's event loop hangs. For the packages in other languages.

@@ -6,7 +6,6 @@
 //! [`Leadership::lost`] says so in time; what a machine that was paused cannot know, the token
 //! makes harmless.
 
-use std::panic::AssertUnwindSafe;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -97,10 +96,7 @@ impl Leadership {
     /// **A message that was written to the socket in time cannot be recalled,** so a stalled link can still deliver it
     /// after the successor's. If the receiver must rule that out, send it the [`token`](Self::token).
     pub fn messaging(&self) -> Messaging {
-        let tenure = Tenure(
-            AssertUnwindSafe(Arc::clone(&self.shared)),
-            self.fence.clone(),
-        );
+        let tenure = Tenure(Arc::clone(&self.shared), self.fence.clone());
         self.messaging.during(tenure)
     }
 
@@ -184,7 +180,7 @@ impl Drop for Leadership {
 }
 
 /// The time in which a leadership may publish. It includes a hand-over, which waits for the work.
-pub(crate) struct Tenure(AssertUnwindSafe<Arc<Shared>>, WriteFence);
+pub(crate) struct Tenure(Arc<Shared>, WriteFence);
 
 impl Tenure {
     fn lease(&self) -> Option<Lease> {

@@ -542,13 +542,6 @@ impl RaftNode {
         self.send(Command::SetConfigProblem(problem)).await
     }
 
-    /// The same, for a problem without a separate remedy.
-    #[doc(hidden)]
-    pub async fn set_config_trouble(&self, why: Option<String>) -> Result<()> {
-        self.set_config_problem(why.map(|why| replica::Problem::new(why, "")))
-            .await
-    }
-
     /// Whether the brokers allow the node's user more sessions than the node's own. With
     /// [`opens_sessions`](crate::NodeBuilder::opens_sessions) this waits until that is found out.
     #[doc(hidden)]

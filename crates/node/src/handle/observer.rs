@@ -21,7 +21,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 /// A process that only announces its presence. It has no vote, no state and no disk.
 ///
 /// Use it for fleets of thousands, where full nodes would cost too much. It appears among the
-/// [`AgreedMembers`](crate::AgreedMembers) until it is dropped or its process dies. If several brokers are given, it
+/// [`AgreedMembers`](crate::presence::AgreedMembers) until it is dropped or its process dies. If several brokers are given, it
 /// uses only the first.
 ///
 /// ```no_run

@@ -1,7 +1,6 @@
 //! The public API of presence.
 
 use std::fmt;
-use std::panic::AssertUnwindSafe;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -56,7 +55,7 @@ impl PresenceManager {
             |mut reader| async move { Some((PresenceChange::Event(reader.next().await?), reader)) },
         );
         PresenceChanges {
-            changes: AssertUnwindSafe(Box::pin(changes.fuse())),
+            changes: Box::pin(changes.fuse()),
         }
     }
 
@@ -72,8 +71,7 @@ impl PresenceManager {
 ///
 /// Call [`next`](Self::next), or use it as a [`Stream`].
 pub struct PresenceChanges {
-    /// As unwind safe as the receiver inside it.
-    changes: AssertUnwindSafe<Pin<Box<dyn Stream<Item = PresenceChange> + Send + Sync>>>,
+    changes: Pin<Box<dyn Stream<Item = PresenceChange> + Send + Sync>>,
 }
 
 /// An item of [`PresenceChanges`].
@@ -88,7 +86,7 @@ pub enum PresenceChange {
 impl PresenceChanges {
     /// Waits for the next change, or returns `None` once the node has stopped. This method is cancel safe.
     pub async fn next(&mut self) -> Option<PresenceChange> {
-        self.changes.0.next().await
+        self.changes.next().await
     }
 }
 
@@ -96,7 +94,7 @@ impl Stream for PresenceChanges {
     type Item = PresenceChange;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<PresenceChange>> {
-        self.changes.0.as_mut().poll_next(cx)
+        self.changes.as_mut().poll_next(cx)
     }
 }
 

@@ -23,7 +23,7 @@ const UNNOTICED: Duration = Duration::from_secs(30);
 /// The time in which a broker or a cluster cannot be reached.
 ///
 /// ```
-/// let mut outage = raft_over_mqtt::Outage::default();
+/// let mut outage = raft_over_mqtt::__private::Outage::default();
 /// assert_eq!(outage.tell("no route").as_deref(), Some("no route"));
 /// assert_eq!(outage.tell("no route"), None);
 /// outage.end();

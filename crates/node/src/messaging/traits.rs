@@ -1,6 +1,5 @@
 //! What a node's consumers have found out about their broker.
 
-use std::panic::AssertUnwindSafe;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
@@ -17,10 +16,10 @@ pub(super) struct BrokerTraits {
     /// Whether a message may come once for each filter that matches it. Only a test with MQTT 3.1.1 rules that out.
     pub(super) sends_copies: OnceLock<bool>,
     /// Locked while these are tested. Two tests at once would see each other's messages.
-    id_test: AssertUnwindSafe<Mutex<()>>,
+    id_test: Mutex<()>,
     is_unfit: AtomicBool,
     /// Whether the broker has kept a message for an absent session. Locked while the tests run.
-    has_passed: AssertUnwindSafe<Mutex<bool>>,
+    has_passed: Mutex<bool>,
 }
 
 impl BrokerTraits {

@@ -234,7 +234,7 @@ impl Kv {
     /// [`Kv::elected`]. If this process dies, they wait for at most `ttl`.
     ///
     /// ```no_run
-    /// # async fn collect(token: raft_over_mqtt::LockToken) {}
+    /// # async fn collect(token: raft_over_mqtt::coordination::LockToken) {}
     /// # async fn example(node: raft_over_mqtt::RaftNode) -> raft_over_mqtt::Result<()> {
     /// let ttl = node.kv().election_ttl(); // follows the failover time
     /// node.kv()
@@ -273,7 +273,7 @@ impl Kv {
     /// use raft_over_mqtt::service::{Candidacy, Candidate};
     ///
     /// # async fn collect() {}
-    /// # async fn example(kv: raft_over_mqtt::Kv) -> raft_over_mqtt::Result<()> {
+    /// # async fn example(kv: raft_over_mqtt::kv::Kv) -> raft_over_mqtt::Result<()> {
     /// let mut candidacy = Candidacy::new("gw-1");
     /// candidacy.priority = 150;
     /// let candidate = Candidate::new(candidacy); // a clone can call `set_unfit` or `step_down`

@@ -109,14 +109,14 @@ impl Session {
         &self.inner.kv
     }
 
-    /// Returns the time until which the session is guaranteed to live, on the clock of [`now`](crate::now), or `None`
+    /// Returns the time until which the session is guaranteed to live, on the clock of [`now`](crate::coordination::now), or `None`
     /// if it has ended.
     pub fn until(&self) -> Option<Time> {
         let until = *self.inner.until.borrow();
         until.filter(|until| clock::now() < *until)
     }
 
-    /// Watches [`until`](Self::until). A received time may already have passed, so compare it with [`now`](crate::now).
+    /// Watches [`until`](Self::until). A received time may already have passed, so compare it with [`now`](crate::coordination::now).
     pub fn watch_until(&self) -> watch::Receiver<Option<Time>> {
         self.inner.until.subscribe()
     }

@@ -10,11 +10,13 @@ use crate::clock;
 
 /// This machine's candidacy for a service, through which the program reports its health.
 ///
-/// Pass it to [`Kv::while_elected_as`](crate::Kv::while_elected_as) or
-/// [`Contender::as_candidate`](crate::Contender::as_candidate). Clones share the same candidate.
+/// Pass it to [`Kv::while_elected_as`](crate::kv::Kv::while_elected_as) or
+/// [`Contender::as_candidate`](crate::coordination::Contender::as_candidate). Clones share the same candidate.
 ///
 /// ```no_run
-/// use raft_over_mqtt::{Candidacy, Candidate, Claim, Cluster};
+/// use raft_over_mqtt::Cluster;
+/// use raft_over_mqtt::coordination::Claim;
+/// use raft_over_mqtt::service::{Candidacy, Candidate};
 ///
 /// # async fn example(cluster: Cluster) -> raft_over_mqtt::Result<()> {
 /// let mut candidacy = Candidacy::new("gw-1");

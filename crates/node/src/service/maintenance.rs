@@ -22,7 +22,7 @@ impl GivenMaintenance {
     /// Waits until the order has been carried out or has failed.
     ///
     /// # Errors
-    /// See [`GivenOrder::settled`](crate::GivenOrder::settled).
+    /// See [`GivenOrder::settled`](crate::service::GivenOrder::settled).
     pub async fn settled(&mut self) -> Result<()> {
         self.following.settled().await
     }

@@ -15,7 +15,7 @@ use crate::metrics::Metrics;
 use crate::state::callers::is_cancellable;
 use crate::state::fence::WriteFence;
 
-/// A request of a [`Kv`](crate::Kv) to a node or a client.
+/// A request of a [`Kv`](crate::kv::Kv) to a node or a client.
 #[derive(Debug)]
 pub(crate) enum Ask {
     Request {

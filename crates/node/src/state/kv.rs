@@ -423,7 +423,7 @@ impl Kv {
         self.commit_time.get()
     }
 
-    /// Returns a TTL for a [`Session`](crate::Session): `least`, or more if the link or disk is too slow for it.
+    /// Returns a TTL for a [`Session`](crate::coordination::Session): `least`, or more if the link or disk is too slow for it.
     pub fn ttl_or_longer(&self, least: Duration) -> Duration {
         least.max(TTL_COMMITS * self.commit_time())
     }
@@ -433,7 +433,7 @@ impl Kv {
 impl Kv {
     /// Creates a lease that expires after `ttl`, from 100 ms to a year, unless it is renewed.
     ///
-    /// A [`Session`](crate::Session) is a lease that renews itself.
+    /// A [`Session`](crate::coordination::Session) is a lease that renews itself.
     ///
     /// # Errors
     /// See [`Kv::propose`].
@@ -754,7 +754,7 @@ impl Granted {
         self.grant.lease
     }
 
-    /// Returns the time until which the lease is guaranteed to live, on the clock of [`now`](crate::now).
+    /// Returns the time until which the lease is guaranteed to live, on the clock of [`now`](crate::coordination::now).
     ///
     /// This is the TTL counted from the request, minus an allowance for clock drift.
     pub fn until(&self) -> Time {

@@ -4,7 +4,6 @@
 //! was read, so it fails if another writer has changed one meanwhile.
 
 use std::collections::BTreeMap;
-use std::panic::AssertUnwindSafe;
 
 use bytes::Bytes;
 use litemap::LiteMap;
@@ -23,7 +22,7 @@ const MAX_KEYS: usize = MAX_ACTIONS - 2;
 
 /// The changes, or `None` once the call has ended.
 #[derive(Debug)]
-pub(crate) struct Staged(AssertUnwindSafe<Mutex<Option<Changes>>>);
+pub(crate) struct Staged(Mutex<Option<Changes>>);
 
 #[derive(Debug, Default)]
 struct Changes {
@@ -45,7 +44,7 @@ struct Change {
 
 impl Staged {
     pub(crate) fn new() -> Staged {
-        Staged(AssertUnwindSafe(Mutex::new(Some(Changes::default()))))
+        Staged(Mutex::new(Some(Changes::default())))
     }
 
     /// Answers a request as if the earlier writes had been applied.

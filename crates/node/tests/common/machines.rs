@@ -1,8 +1,8 @@
 //! A state machine that counts, and helpers that open machines and inspect their keys.
 
+use raft_over_mqtt::kv::{KeyRange, Kv};
 use raft_over_mqtt::state_machine::{Replicated, StateMachine};
 use raft_over_mqtt::testing::TestCluster;
-use raft_over_mqtt::{KeyRange, Kv};
 use serde::{Deserialize, Serialize};
 
 use super::{NAMES, SOON};

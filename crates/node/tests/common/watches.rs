@@ -1,6 +1,7 @@
 //! Helpers that follow many watches at once.
 
-use raft_over_mqtt::{Error, KeyEvent, Watch};
+use raft_over_mqtt::Error;
+use raft_over_mqtt::kv::{KeyEvent, Watch};
 use tokio::sync::mpsc;
 
 use super::{SOON, within};

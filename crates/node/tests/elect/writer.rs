@@ -7,8 +7,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use raft_over_mqtt::kv::KeyRange;
 use raft_over_mqtt::state_machine::{Replicated, StateMachine};
-use raft_over_mqtt::{ClusterKey, KeyRange, RaftNode, Result};
+use raft_over_mqtt::{ClusterKey, RaftNode, Result};
 use testkit::{PATIENCE, TempDir, temp_dir, wait_for};
 use tokio::sync::OnceCell;
 

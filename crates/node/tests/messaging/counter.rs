@@ -5,7 +5,8 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use raft_over_mqtt::{Client, Version};
+use raft_over_mqtt::Client;
+use raft_over_mqtt::config::Version;
 use testkit::{
     Budget, Cable, Process, Rng, SlowPath, logs_of, require_mosquitto, sized, wait_for_answer,
 };

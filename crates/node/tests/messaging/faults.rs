@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use raft_over_mqtt::Version;
+use raft_over_mqtt::config::Version;
 use rustix::process::Signal;
 use testkit::{Broker, Budget, Nats, Process, RabbitMq, Rng, logs_of, require_mosquitto, sized};
 use tokio::sync::{mpsc, watch};

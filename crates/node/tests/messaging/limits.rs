@@ -2,8 +2,9 @@
 
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
+use raft_over_mqtt::Error;
+use raft_over_mqtt::config::Version;
 use raft_over_mqtt::messaging::{ConsumeOptions, Message, Output, PublishOptions};
-use raft_over_mqtt::{Error, Version};
 use serde_json::Value;
 use testkit::{Broker, Text, require_mosquitto};
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::time::{Duration, Instant};
 
-use raft_over_mqtt::Version;
+use raft_over_mqtt::config::Version;
 use raft_over_mqtt::messaging::Messaging;
 use testkit::{Broker, Process, Rng, SlowPath, logs_of, wait_for_answer, wait_for_async};
 use tokio::sync::{Mutex, mpsc, watch};

@@ -1,6 +1,6 @@
 //! A consumer reports what it loses, and nothing else.
 
-use raft_over_mqtt::Version;
+use raft_over_mqtt::config::Version;
 use raft_over_mqtt::doctor::{Doctor, Finding};
 use testkit::{Broker, Text, require_mosquitto};
 

@@ -3,7 +3,7 @@
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 
-use raft_over_mqtt::Version;
+use raft_over_mqtt::config::Version;
 use raft_over_mqtt::messaging::{ConsumeOptions, Properties, PublishOptions};
 use testkit::{
     Broker, SlowPath, Text, program_or_skip, require, require_mosquitto, wait_for_answer,

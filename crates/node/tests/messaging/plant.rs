@@ -7,7 +7,8 @@ use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use mqtt::{Event, Options, Persistence, Qos, SessionSetup};
-use raft_over_mqtt::{RaftNode, Version};
+use raft_over_mqtt::RaftNode;
+use raft_over_mqtt::config::Version;
 pub(super) use testkit::Cable;
 use testkit::{Process, wait_for_answer, wait_for_async};
 use tokio::sync::{mpsc, watch};

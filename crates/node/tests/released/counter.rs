@@ -166,5 +166,5 @@ async fn the_receipt_of_a_release_keeps_repeats_from_being_counted() {
 #[ignore = "needs the release's program: .ci/campaign upgrades"]
 fn the_count_of_a_release_continues_exactly_beside_its_nodes() {
     let older = testkit::recorded::released_program().with_file_name("counter");
-    crate::messaging::counter::count_in_lanes(raft_over_mqtt::Version::V5, Some(&older));
+    crate::messaging::counter::count_in_lanes(raft_over_mqtt::config::Version::V5, Some(&older));
 }

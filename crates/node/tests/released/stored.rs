@@ -7,15 +7,15 @@ use std::path::Path;
 use std::process::Command;
 use std::time::{Duration, UNIX_EPOCH};
 
+use raft_over_mqtt::__private::reserved;
 use raft_over_mqtt::messaging::ConsumeOptions;
-use raft_over_mqtt::state_machine::Replicated;
+use raft_over_mqtt::state_machine::{Replicated, StateMachine};
 use raft_over_mqtt::{Error, RaftNode};
 use serde_json::Value;
 use testkit::packet::{encode, kind, read_packet, string};
 use testkit::{Broker, PlainClient, TempDir, program_or_skip, require, wait_for_answer};
 use tokio::sync::watch;
 
-use super::election::Account;
 use crate::common::{NAMES, SOON, mqtt, start_all, until, within};
 
 /// The releases that have consumers, oldest first.
@@ -26,6 +26,21 @@ pub(super) const RELEASES_WITH_OPTIONS: &[&str] = RELEASES.split_at(1).1;
 
 /// Long enough that a busy machine does not interrupt a consumer.
 const LEASE: Duration = Duration::from_secs(3);
+
+/// The state machine of the recordings.
+#[derive(Default, serde::Serialize, serde::Deserialize)]
+struct Account(u32);
+
+impl StateMachine for Account {
+    type Command = u32;
+    type Output = u32;
+    const VERSION: u32 = 1;
+
+    fn apply(&mut self, amount: u32) -> u32 {
+        self.0 += amount;
+        self.0
+    }
+}
 
 pub(super) fn unpack(release: &str, archive: &str) -> TempDir {
     let recordings = Path::new(env!("CARGO_MANIFEST_DIR")).join("../mqraft/tests/released");
@@ -233,4 +248,22 @@ async fn nodes_of_elect_keep_the_keys_and_the_machine_of_a_release() {
         let account = Replicated::<Account>::open(&kv, "account").await.unwrap();
         assert_eq!(account.submit(1).await.unwrap(), 10_501);
     }
+}
+
+/// Stored keys begin with these prefixes.
+#[test]
+fn the_reserved_prefixes_stay() {
+    assert_eq!(
+        [reserved::RESERVED, reserved::NODES, reserved::FILES],
+        [&b"_/"[..], b"_/node/", b"_/files/"]
+    );
+    assert_eq!(
+        [
+            reserved::SERVICES,
+            reserved::HISTORY,
+            reserved::LOCKS,
+            reserved::ELECTIONS
+        ],
+        ["_/service/", "_/history/", "_/lock/", "_/election/"]
+    );
 }

@@ -6,9 +6,10 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use raft_over_mqtt::kv::{KeyEvent, Kv};
 use raft_over_mqtt::state_machine::{Replicated, StateMachine};
 use raft_over_mqtt::testing::TestCluster;
-use raft_over_mqtt::{Error, KeyEvent, Kv, RaftNode};
+use raft_over_mqtt::{Error, RaftNode};
 use serde::{Deserialize, Serialize};
 use testkit::{Budget, Rng, Turn, sized};
 use tokio::task::JoinSet;

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use raft_over_mqtt::{Client, KeyRing, Mqtt};
+use raft_over_mqtt::config::KeyRing;
+use raft_over_mqtt::{Client, Mqtt};
 
 use crate::common::{NAMES, SOON, mqtt, start_all, until_status, voter};
 use crate::setup::broker;

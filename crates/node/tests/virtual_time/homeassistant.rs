@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
 use mqtt::{Publisher, Qos};
-use raft_over_mqtt::{RaftNode, remove_from_home_assistant};
+use raft_over_mqtt::RaftNode;
+use raft_over_mqtt::admin::remove_from_home_assistant;
 
 use crate::common::{NAMES, SOON, mqtt, subscribe, until};
 use crate::setup::voters;

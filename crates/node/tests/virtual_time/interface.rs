@@ -1,4 +1,4 @@
-//! A node's settings, log, streams and deprecated calls.
+//! A node's settings, log and streams.
 
 use std::future::ready;
 use std::sync::mpsc;
@@ -203,47 +203,6 @@ async fn presence_has_typed_roles() {
         PresenceRole::Learner,
     ];
     within(SOON, cluster.wait_until(|| roles.map(count) == [1, 2, 1])).await;
-}
-
-#[tokio::test(start_paused = true)]
-#[expect(deprecated, reason = "this tests `spawn_lead`")]
-async fn spawned_work_may_borrow_from_what_it_has_captured() {
-    async fn store(node: &RaftNode, token: &str) -> raft_over_mqtt::Result<()> {
-        node.put_str("token", token).await.map(drop)
-    }
-    let cluster = TestCluster::start(["a"]).await;
-    let (node, own) = (cluster.node("a"), cluster.node("a"));
-    let task = node.spawn_lead(async move |leadership| {
-        let token = leadership.token().to_string();
-        store(&own, &token).await.map(|()| token)
-    });
-    let token = within(SOON, task)
-        .await
-        .expect("no panic")
-        .expect("it runs");
-    assert_eq!(
-        node.get_str("token").await.expect("a leader"),
-        Some(token.expect("stored"))
-    );
-}
-
-#[tokio::test(start_paused = true)]
-#[expect(deprecated, reason = "this tests `Remote`")]
-async fn a_remote_still_reads_writes_and_asks_nodes() {
-    let cluster = TestCluster::start(["a"]).await;
-    cluster.leader().await;
-    let remote =
-        raft_over_mqtt::Remote::connect(mqtt(cluster.url()), "raft", "default", None, SOON);
-    let mut remote = remote.await.expect("a session");
-    remote.put("door", "open").await.expect("a leader");
-    let swap = remote.compare_and_swap("door", Some("open".into()), Some("shut".into()));
-    assert!(swap.await.expect("a leader").applied);
-    let reading = remote.get("door").await.expect("a leader");
-    assert_eq!(reading.value.expect("a value").0, "shut");
-    let status = remote.status_of("a", SOON).await.expect("a session");
-    assert!(status.is_some());
-    remote.save_snapshot(None, false).await.expect("saved");
-    remote.close().await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -95,7 +95,6 @@ async fn who_does_not_let_go_costs_the_lease() {
 
 /// Work runs on one node at a time, is dropped when the claim is lost, and goes on elsewhere.
 #[tokio::test(start_paused = true)]
-#[expect(deprecated, reason = "this tests `while_leader`")]
 async fn work_moves_with_the_lead() {
     let (_cluster, nodes) = start(LEASE).await;
     let at_work = Arc::new(AtomicUsize::new(0));
@@ -111,14 +110,10 @@ async fn work_moves_with_the_lead() {
             Arc::clone(&done),
         );
         tasks.push(tokio::spawn(async move {
-            node.while_leader(|leadership| {
-                let working = Working::begin(&at_work, &most);
+            node.lead(async move |leadership| {
+                let _working = Working::begin(&at_work, &most);
                 tokens.lock().expect("no panic").push(leadership.token());
-                let done = Arc::clone(&done);
-                async move {
-                    let _working = working;
-                    until(SOON, "the end of the test", || done.load(Ordering::Relaxed)).await;
-                }
+                until(SOON, "the end of the test", || done.load(Ordering::Relaxed)).await;
             })
             .await
         }));

@@ -3,7 +3,9 @@
 use std::sync::Mutex;
 use std::time::Duration;
 
-use raft_over_mqtt::{Candidacy, Candidate, Client, Failover, Order, Outcome, RaftNode};
+use raft_over_mqtt::config::Failover;
+use raft_over_mqtt::service::{Candidacy, Candidate, Order, Outcome};
+use raft_over_mqtt::{Client, RaftNode};
 
 use raft_over_mqtt::testing::TestCluster;
 

@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use raft_over_mqtt::testing::TestCluster;
-use raft_over_mqtt::{
-    Action, ActionResult, Condition, Error, KeyEvent, KeyRange, Kv, RangeRequest, Session, Target,
-    Transaction,
+use raft_over_mqtt::Error;
+use raft_over_mqtt::coordination::Session;
+use raft_over_mqtt::kv::{
+    Action, ActionResult, Condition, KeyEvent, KeyRange, Kv, RangeRequest, Target, Transaction,
 };
+use raft_over_mqtt::testing::TestCluster;
 use testkit::{sized, wait_for_answer};
 
 use crate::common::{NAMES, within};
@@ -181,7 +182,7 @@ async fn a_lease_ends_when_nobody_keeps_it() {
     let event = soon(watch.next()).await.expect("an event");
     assert!(matches!(event, KeyEvent::Delete { .. }), "{event:?}");
     assert!(
-        raft_over_mqtt::now() >= kept.until(),
+        raft_over_mqtt::coordination::now() >= kept.until(),
         "sooner than promised"
     );
     let late = kv.keep_alive(lease).await;
@@ -398,7 +399,7 @@ async fn a_session_ends_first_for_its_holder() {
         .await
         .expect("ended from elsewhere");
     soon(held.lost()).await;
-    assert!(!held.is_held() && raft_over_mqtt::now() <= until + ttl);
+    assert!(!held.is_held() && raft_over_mqtt::coordination::now() <= until + ttl);
     soon(session.ended()).await;
 }
 

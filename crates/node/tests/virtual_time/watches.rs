@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use mqtt::{Event, Qos};
+use raft_over_mqtt::coordination::Session;
+use raft_over_mqtt::kv::{Action, KeyRange};
 use raft_over_mqtt::testing::TestCluster;
-use raft_over_mqtt::{Action, KeyRange, Session};
 use tokio::sync::mpsc;
 
 use crate::common::watches::{follow, next};
@@ -92,7 +93,7 @@ async fn a_lock_that_cannot_be_watched_is_lost_within_its_ttl() {
     let kept = tokio::time::timeout(Duration::from_secs(16), held.lost()).await;
     assert!(kept.is_err(), "it is held");
     let remove = Action::Delete(KeyRange::Prefix("_/lock/press/".into()));
-    let transaction = raft_over_mqtt::Transaction {
+    let transaction = raft_over_mqtt::kv::Transaction {
         then: vec![remove],
         ..Default::default()
     };

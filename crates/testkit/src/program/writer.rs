@@ -7,7 +7,8 @@ use std::sync::{Arc, mpsc};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use raft_over_mqtt::{Client, KeyFile, KeyRing, Mqtt};
+use raft_over_mqtt::config::KeyRing;
+use raft_over_mqtt::{Client, KeyFile, Mqtt};
 
 use super::Bench;
 use crate::{PATIENCE, runtime};

@@ -13,7 +13,6 @@ from typing import TYPE_CHECKING, Any, Literal, TypedDict, TypeVar
 
 from ._arguments import check_callable, milliseconds, with_options_of
 from ._bridge import bridge, directories, hand_over_at_end, hiding_nothing
-from ._deprecation import deprecated
 from ._health import Health, health_of
 from ._kv import Data
 from ._message import ConsumeOptions, Message, native_keywords
@@ -465,25 +464,14 @@ class RaftNode(State):
         back-off that outlasts a restart. An error after the lead was lost is only logged, and the node stands by.
         """
         check_callable(work, "work")
-        with await self._worker(gives_way=True):
+        with await self._worker():
             return await while_held(self.leadership, work, forgiven=Exception)
         return None
 
-    @deprecated("Use `try_lead`, which also lets another node take over when the work returns or is cancelled.")
-    async def while_leader(self, work: Callable[[Claim], Awaitable[T]]) -> T:
-        """Deprecated: use :meth:`try_lead`, which takes the same work.
-
-        Unlike `try_lead`, this keeps the lead when the work returns or is cancelled, and raises `Closed` when the node
-        stops. It also raises an error of the work that follows the loss of the lead, unless that is a `RaftError`.
-        """
-        check_callable(work, "work")
-        with await self._worker(gives_way=False):
-            return await while_held(self.leadership, work)
-
-    async def _worker(self, *, gives_way: bool) -> contextlib.AbstractContextManager[None]:
+    async def _worker(self) -> contextlib.AbstractContextManager[None]:
         """Declare work. The result reports how its block ends, and can be used on any thread."""
         way, _ = self._running()
-        handle = (await self._ask("beginWork", givesWay=gives_way))["handle"]
+        handle = (await self._ask("beginWork"))["handle"]
 
         @contextlib.contextmanager
         def reporting() -> Iterator[None]:
@@ -497,7 +485,7 @@ class RaftNode(State):
                         way.engine.crashed(handle)
                 with contextlib.suppress(RuntimeError):
                     way.engine.close(handle)
-                if not (is_stopped and gives_way):
+                if not is_stopped:
                     raise
             else:
                 way.release(handle)

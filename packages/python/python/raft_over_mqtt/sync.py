@@ -30,7 +30,6 @@ from typing import TYPE_CHECKING, Any, Generic, TypeVar
 from . import _kv, _messaging, _node, _state
 from ._arguments import check_plain_function, with_options_of
 from ._bridge import hand_over_at_end, hiding_nothing
-from ._deprecation import deprecated
 from ._handlers import handlers
 from ._health import Health
 from ._kv import Data, Entries, Entry, Prefix, Transacted, Written
@@ -637,20 +636,9 @@ class RaftNode(_State[_node.RaftNode]):
         still runs 3 s after its lease has ended, the node logs an error, and `health()` is not ok until it returns.
         """
         check_plain_function(work, "work")
-        with _wait(self._inner._worker(gives_way=True)):
+        with _wait(self._inner._worker()):
             return _while_held(self.leadership, work, forgiven=Exception)
         return None
-
-    @deprecated("Use `try_lead`, which also lets another node take over when the work returns.")
-    def while_leader(self, work: Callable[[Claim], T]) -> T:
-        """Deprecated: use :meth:`try_lead`, which takes the same work.
-
-        Unlike `try_lead`, this keeps the lead when the work returns, and raises `Closed` when the node stops. It also
-        raises an error of the work that follows the loss of the lead, unless that is a `RaftError`.
-        """
-        check_plain_function(work, "work")
-        with _wait(self._inner._worker(gives_way=False)):
-            return _while_held(self.leadership, work)
 
     def leadership(self) -> Claim:
         """Wait until this node is the only leader: `with node.leadership() as lead`.

@@ -5,8 +5,9 @@ use std::time::Duration;
 use clap::Subcommand;
 use daemon::exit::{Exit, Failure};
 use daemon::settings::{ConnectionArgs, Span};
+use raft_over_mqtt::__private::reserved::LOCK_HOLDERS;
+use raft_over_mqtt::Error;
 use raft_over_mqtt::kv::{Granted, Kv, LEASE_TTL_MS, LeaseId};
-use raft_over_mqtt::{Error, LOCK_HOLDERS};
 use serde_json::json;
 
 use crate::context::Context;

@@ -116,7 +116,7 @@ fn a_pair_outlasts_its_broker_a_new_key_and_a_power_cut() {
     .iter()
     .enumerate()
     {
-        raft_over_mqtt::replace_file(&key, keys.to_text().as_bytes()).expect("a file");
+        raft_over_mqtt::__private::replace_file(&key, keys.to_text().as_bytes()).expect("a file");
         for node in &nodes {
             node.signal(Signal::HUP);
             node.expect_soon(|| node.log().matches("cluster keys changed").count() > step);

@@ -101,7 +101,7 @@ fn a_machine_takes_over_by_itself_and_its_peer_keeps_the_newer_writes_and_files(
     assert_eq!(bench.ask_ok("list only- --keys-only").stdout, "only-on-a\n");
     a.assert_not_logged("Stop ");
     b.assert_not_logged("Stop ");
-    let kept = raft_over_mqtt::read_snapshot(bench.path("b/set-aside-1.snapshot"));
+    let kept = raft_over_mqtt::admin::read_snapshot(bench.path("b/set-aside-1.snapshot"));
     let kept = kept.expect("a whole snapshot");
     assert!(kept.store().get(b"only-on-b").value.is_some());
     eventually!(|| page().contains("b/set-aside-1.snapshot"), "{}", page());

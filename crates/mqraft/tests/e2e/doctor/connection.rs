@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use raft_over_mqtt::DisconnectReason;
 use raft_over_mqtt::doctor::Finding;
+use raft_over_mqtt::error::DisconnectReason;
 use serde_json::Value;
 use testkit::{Bench, Broker, SlowPath, Text, eventually, sized};
 

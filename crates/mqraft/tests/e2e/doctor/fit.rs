@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raft_over_mqtt::Version;
+use raft_over_mqtt::config::Version;
 use raft_over_mqtt::doctor::{Finding, Outcome, Severity};
 use testkit::{
     Bench, Broker, Certificates, Nats, RabbitMq, Text, eventually, require, require_mosquitto,

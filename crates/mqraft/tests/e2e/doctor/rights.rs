@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raft_over_mqtt::Version;
+use raft_over_mqtt::config::Version;
 use raft_over_mqtt::doctor::{Access, Finding, Outcome, Purpose, Right, Rights, Severity};
 use testkit::{Broker, SlowPath, require_mosquitto, sample};
 

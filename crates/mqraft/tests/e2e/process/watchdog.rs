@@ -11,7 +11,7 @@ use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
-use raft_over_mqtt::{KeyRange, Kv};
+use raft_over_mqtt::kv::{KeyRange, Kv};
 use rustix::process::{Pid, Signal, kill_process, kill_process_group, test_kill_process};
 use testkit::{
     Answer, Bench, PATIENCE, Process, TempDir, children_of, eventually, is_dead, runtime, sized,
@@ -26,7 +26,7 @@ const SLACK: Duration = Duration::from_millis(900);
 
 /// Microseconds on the clock that limits are told by.
 fn now() -> u64 {
-    raft_over_mqtt::now().0
+    raft_over_mqtt::coordination::now().0
 }
 
 #[derive(Debug, PartialEq, Eq)]

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 
 use mqtt::{Options, Qos, SessionSetup};
-use raft_over_mqtt::{ServiceState, ServiceStatus};
+use raft_over_mqtt::service::{ServiceState, ServiceStatus};
 use rustix::process::{Pid, Signal, kill_process};
 use testkit::{
     Bench, PATIENCE, Process, Text, children_of, eventually, free_port, is_dead, runtime, sized,

@@ -114,7 +114,8 @@ fn a_holder_that_obeys_no_order_is_named() {
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     let _held = runtime.block_on(async {
         let kv = testkit::client(&bench.url()).await.kv();
-        let session = raft_over_mqtt::Session::begin(&kv, 4 * testkit::PATIENCE).await;
+        let session =
+            raft_over_mqtt::coordination::Session::begin(&kv, 4 * testkit::PATIENCE).await;
         let held = session
             .expect("a session")
             .campaign("pump", "old\u{1b}[2J")

@@ -5,7 +5,8 @@
 
 use std::fs;
 
-use raft_over_mqtt::{Kv, MoveReason, ServiceState, ServiceStatus, StandbyState};
+use raft_over_mqtt::kv::Kv;
+use raft_over_mqtt::service::{MoveReason, ServiceState, ServiceStatus, StandbyState};
 use rustix::process::Signal;
 use testkit::recorded::released_program;
 use testkit::{Bench, Process, Text, eventually, runtime, sized};

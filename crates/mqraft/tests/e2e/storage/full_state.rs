@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use raft_over_mqtt::{Action, Client, Error, Kv, Mqtt, Transaction};
+use raft_over_mqtt::kv::{Action, Kv, Transaction};
+use raft_over_mqtt::{Client, Error, Mqtt};
 use testkit::{Bench, sized};
 
 /// How long a write may take that comes behind a snapshot of everything.

@@ -92,7 +92,7 @@ fn a_move_and_a_shutdown_take_every_last_write_along_also_over_a_slow_link() {
         .ask("service files door")
         .expect_failure(1, "there is no service");
     let left = testkit::runtime().block_on(async {
-        let files = raft_over_mqtt::KeyRange::Prefix("_/files/".into());
+        let files = raft_over_mqtt::kv::KeyRange::Prefix("_/files/".into());
         testkit::client(&bench.url())
             .await
             .kv()

@@ -22,7 +22,9 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use raft_over_mqtt::{Client, KeyRange, KeyRing, Mqtt};
+use raft_over_mqtt::config::KeyRing;
+use raft_over_mqtt::kv::KeyRange;
+use raft_over_mqtt::{Client, Mqtt};
 use rustix::process::Signal;
 use serde_json::Value;
 use testkit::recorded::{Gateways, LAST_RELEASE, released_program};

@@ -5,7 +5,7 @@ use replica::{Action, Condition, Transacted};
 use crate::error::{Error, Result};
 use crate::recipes::session::Session;
 
-/// Makes writes conditional on a claim. Created by [`Held::fence`](crate::Held::fence).
+/// Makes writes conditional on a claim. Created by [`Held::fence`](crate::coordination::Held::fence).
 ///
 /// The cluster checks the condition when it applies a write, so it also stops paused holders and delayed writes.
 #[derive(Clone, Debug)]
@@ -37,7 +37,7 @@ impl Fence {
     /// Applies the actions atomically, if the claim is still held.
     ///
     /// # Errors
-    /// [`Error::NoSuchLease`] if the claim has ended, and the errors of [`Kv::propose`](crate::Kv::propose).
+    /// [`Error::NoSuchLease`] if the claim has ended, and the errors of [`Kv::propose`](crate::kv::Kv::propose).
     pub async fn write(&self, actions: impl Into<Vec<Action>>) -> Result<Transacted> {
         let done = self.session.kv().act([self.condition()], actions).await?;
         done.succeeded.then_some(done).ok_or(Error::NoSuchLease)

@@ -130,7 +130,7 @@ impl Held {
         self.term
     }
 
-    /// Returns the time until which the claim is guaranteed, on the clock of [`now`](crate::now), or `None` if it is
+    /// Returns the time until which the claim is guaranteed, on the clock of [`now`](crate::coordination::now), or `None` if it is
     /// lost. Each renewal of the session extends it.
     pub fn until(&self) -> Option<Time> {
         self.entry
@@ -286,7 +286,7 @@ impl Kv {
     ///
     /// # Errors
     /// See [`Kv::get`].
-    pub async fn watch_election(&self, name: &str) -> Result<crate::Watch> {
+    pub async fn watch_election(&self, name: &str) -> Result<crate::kv::Watch> {
         let range = KeyRange::Prefix(queue(Queue::Election, name)?);
         Ok(self.list_and_watch(range).await?.1)
     }

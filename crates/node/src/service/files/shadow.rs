@@ -23,7 +23,7 @@ use crate::error::{Error, Result};
 const TRIES: usize = 6;
 const BETWEEN_TRIES: Duration = Duration::from_millis(100);
 
-/// The processes that write to a [`SyncedDir`](crate::SyncedDir). `()` stands for processes that are not known.
+/// The processes that write to a [`SyncedDir`](crate::service::SyncedDir). `()` stands for processes that are not known.
 pub trait Program: Send + Sync {
     /// Returns the inode numbers of the files that the program has mapped for writing. Their modification times do not
     /// reveal changes.

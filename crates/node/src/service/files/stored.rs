@@ -17,7 +17,7 @@ use crate::error::{Error, Result};
 /// The claim beside which an operator's download keeps its pace: it may share the link of any service.
 const SHORT_CLAIM: Duration = Duration::from_secs(1);
 
-/// The stored copy of a [`SyncedDir`](crate::SyncedDir).
+/// The stored copy of a [`SyncedDir`](crate::service::SyncedDir).
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct StoredFiles {
@@ -58,7 +58,7 @@ impl StoredFiles {
     /// Lists the copy of a service's files, if it has one.
     ///
     /// # Errors
-    /// [`Error::Refused`] for a damaged copy, and the errors of [`Kv::get`](crate::Kv::get).
+    /// [`Error::Refused`] for a damaged copy, and the errors of [`Kv::get`](crate::kv::Kv::get).
     pub async fn list(cluster: &Cluster, service: &str) -> Result<Option<StoredFiles>> {
         StoredFiles::read(cluster, download(service)?, None).await
     }

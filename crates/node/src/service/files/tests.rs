@@ -17,10 +17,11 @@ use service::files::FileKeys;
 use testkit::{Rng, TempDir};
 
 use super::chunks::Chunked;
+use crate::coordination::{Held, Session};
+use crate::kv::{Action, RangeRequest};
+use crate::service::{StoredFiles, SyncSettings, SyncedDir};
 use crate::testing::lone_node;
-use crate::{
-    Action, Cluster, Error, Held, RangeRequest, Session, StoredFiles, SyncSettings, SyncedDir,
-};
+use crate::{Cluster, Error};
 
 const TTL: Duration = Duration::from_secs(600);
 
@@ -269,7 +270,7 @@ async fn a_machine_that_has_lost_its_claim_stores_nothing_and_keeps_its_files_un
         .await
         .unwrap()
         .unwrap();
-    assert_eq!(copy.files[0].kind, crate::StoredFileKind::File(6));
+    assert_eq!(copy.files[0].kind, crate::service::StoredFileKind::File(6));
     a.turn(|a| {
         assert_eq!(a.read("file"), "late");
         a.write("file", "stored");

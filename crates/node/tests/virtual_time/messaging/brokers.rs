@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use raft_over_mqtt::config::Version;
 use raft_over_mqtt::messaging::{ConsumeOptions, Messaging, Properties, PublishOptions};
 use raft_over_mqtt::testing::{BrokerQuirks, TestCluster};
-use raft_over_mqtt::{Error, RaftNode, Result, Version};
+use raft_over_mqtt::{Error, RaftNode, Result};
 use testkit::Text;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;

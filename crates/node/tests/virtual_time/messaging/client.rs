@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
+use raft_over_mqtt::config::Version;
 use raft_over_mqtt::messaging::{LastWill, Properties, PublishOptions, Qos};
 use raft_over_mqtt::testing::TestCluster;
-use raft_over_mqtt::{Error, ErrorKind, Version};
+use raft_over_mqtt::{Error, ErrorKind};
 use tokio::time::sleep;
 
 use crate::common::consumers::{next_text, observe};

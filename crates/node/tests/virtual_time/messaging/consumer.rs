@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use raft_over_mqtt::config::Version;
 use raft_over_mqtt::messaging::{Output, PublishOptions, Qos};
-use raft_over_mqtt::{ErrorKind, RaftNode, Version};
+use raft_over_mqtt::{ErrorKind, RaftNode};
 use testkit::{sized, wait_for_answer};
 use tokio::sync::{mpsc, oneshot};
 

@@ -4,8 +4,9 @@ use std::future::pending;
 use std::time::Duration;
 
 use raft_over_mqtt::admin::Health;
+use raft_over_mqtt::config::Version;
 use raft_over_mqtt::messaging::{ConsumeOptions, MessagingError};
-use raft_over_mqtt::{Error, RaftNode, Result, Version};
+use raft_over_mqtt::{Error, RaftNode, Result};
 use testkit::Text;
 
 use super::cluster;

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
-use raft_over_mqtt::kv::KeyRange;
+use raft_over_mqtt::config::Version;
+use raft_over_mqtt::kv::{KeyRange, Kv};
 use raft_over_mqtt::messaging::ConsumeOptions;
 use raft_over_mqtt::testing::TestCluster;
-use raft_over_mqtt::{Kv, RaftNode, Result, Version};
+use raft_over_mqtt::{RaftNode, Result};
 use testkit::wait_for_answer;
 use tokio::time::Instant;
 

@@ -10,8 +10,9 @@ mod setbacks;
 
 use std::time::Duration;
 
+use raft_over_mqtt::RaftNode;
+use raft_over_mqtt::config::Version;
 use raft_over_mqtt::testing::TestCluster;
-use raft_over_mqtt::{RaftNode, Version};
 
 use crate::common::mqtt;
 

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use raft_over_mqtt::config::Version;
 use raft_over_mqtt::messaging::{ConsumeOptions, PublishOptions};
-use raft_over_mqtt::{ErrorKind, Result, Version};
+use raft_over_mqtt::{ErrorKind, Result};
 use serde_json::Value;
 use testkit::Text;
 

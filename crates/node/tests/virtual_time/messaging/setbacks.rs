@@ -5,11 +5,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::Duration;
 
+use raft_over_mqtt::config::Version;
 use raft_over_mqtt::messaging::{
     ConsumeOptions, Message, Messaging, Output, Properties, PublishOptions,
 };
 use raft_over_mqtt::testing::TestCluster;
-use raft_over_mqtt::{Error, RaftNode, Result, Version};
+use raft_over_mqtt::{Error, RaftNode, Result};
 use serde_json::{Value, json};
 use testkit::Text;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};

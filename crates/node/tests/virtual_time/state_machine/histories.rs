@@ -1,8 +1,10 @@
 //! A client's copy, watch and session do not survive a take-over or a restore unnoticed.
 
 use raft_over_mqtt::admin::restore_snapshot;
+use raft_over_mqtt::coordination::Session;
+use raft_over_mqtt::kv::KeyRange;
 use raft_over_mqtt::testing::TestCluster;
-use raft_over_mqtt::{Error, KeyRange, RaftNode, Session};
+use raft_over_mqtt::{Error, RaftNode};
 
 use crate::common::machines::{count, counter};
 use crate::common::{NAMES, SOON, within};
@@ -108,7 +110,7 @@ async fn after_a_restore() {
 async fn the_log_of_a_state_machine_is_not_imported() {
     let cluster = TestCluster::start(["a"]).await;
     let (kv, key) = (cluster.node("a").kv(), "state-machine/stock/log/batch/1/1");
-    let line = raft_over_mqtt::KeyLine {
+    let line = raft_over_mqtt::kv::KeyLine {
         key: key.into(),
         value: "".into(),
         ttl_ms: None,

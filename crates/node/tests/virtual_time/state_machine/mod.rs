@@ -5,9 +5,10 @@ mod upgrades;
 
 use std::time::Duration;
 
+use raft_over_mqtt::Error;
+use raft_over_mqtt::kv::{Action, Kv, Transaction};
 use raft_over_mqtt::state_machine::{Fault, MAX_COMMAND_SIZE, Replicated, StateMachine};
 use raft_over_mqtt::testing::TestCluster;
-use raft_over_mqtt::{Action, Error, Kv, Transaction};
 use serde::{Deserialize, Serialize};
 
 use crate::common::machines::{

@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use raft_over_mqtt::{Client, NodeStatus};
+use raft_over_mqtt::Client;
+use raft_over_mqtt::admin::NodeStatus;
 use rustix::process::Signal;
 use testkit::{Broker, Certificates, Nodes, PATIENCE, Rng, TempDir, runtime, wait_for};
 

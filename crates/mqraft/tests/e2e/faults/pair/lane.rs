@@ -3,7 +3,7 @@
 use std::fs;
 use std::time::Duration;
 
-use raft_over_mqtt::Tiebreaker;
+use raft_over_mqtt::admin::Tiebreaker;
 use rustix::process::Signal;
 use testkit::machines::{now, time_of_day};
 use testkit::{Budget, PATIENCE, Rng, wait_for};

@@ -27,7 +27,7 @@ mod writes;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use raft_over_mqtt::Tiebreaker;
+use raft_over_mqtt::admin::Tiebreaker;
 use testkit::{
     Budget, Lan, mosquitto_clients_or_skip, number_from_env, require, require_mosquitto, skip,
 };

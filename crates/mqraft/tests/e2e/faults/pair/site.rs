@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use raft_over_mqtt::Tiebreaker;
+use raft_over_mqtt::admin::Tiebreaker;
 use serde_json::{Value, json};
 use testkit::{Lan, Process, TempDir, temp_dir, todays_program, wait_for};
 

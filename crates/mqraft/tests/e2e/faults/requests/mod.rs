@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use raft_over_mqtt::{KeyEvent, KeyRange};
+use raft_over_mqtt::kv::{KeyEvent, KeyRange};
 use rustix::process::Signal;
 use testkit::{Bench, Broker, Budget, Process, Rng, SlowPath, VOTERS, eventually, wait_for};
 use tokio::sync::watch;

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use raft_over_mqtt::{Error, Kv};
+use raft_over_mqtt::Error;
+use raft_over_mqtt::kv::Kv;
 use rustix::process::{Pid, Signal, kill_process};
 use testkit::{Bench, Broker, Cable, PATIENCE, Process, VOTERS, children_of, free_port};
 use tokio::runtime::Runtime;

@@ -83,7 +83,9 @@ impl SyncSettings {
 ///
 /// ```no_run
 /// use std::{sync::Arc, time::Duration};
-/// use raft_over_mqtt::{Claim, Cluster, SyncSettings, SyncedDir};
+/// use raft_over_mqtt::Cluster;
+/// use raft_over_mqtt::coordination::Claim;
+/// use raft_over_mqtt::service::{SyncSettings, SyncedDir};
 ///
 /// # async fn work() {}
 /// # async fn example(cluster: Cluster) -> raft_over_mqtt::Result<()> {
@@ -118,10 +120,6 @@ pub struct SyncedDir {
     /// Locked, so that no other process uses the directory.
     own_folder: Arc<File>,
 }
-
-// Part of the released interface, which tokio's locks would take away. A panic leaves it as a cancelled call does.
-impl std::panic::UnwindSafe for SyncedDir {}
-impl std::panic::RefUnwindSafe for SyncedDir {}
 
 impl Drop for SyncedDir {
     fn drop(&mut self) {

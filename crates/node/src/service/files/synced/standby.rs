@@ -29,7 +29,7 @@ impl SyncedDir {
     /// Returns whether the directory is empty and no copy is stored.
     ///
     /// # Errors
-    /// [`Error::File`], and the errors of [`Kv::get`](crate::Kv::get).
+    /// [`Error::File`], and the errors of [`Kv::get`](crate::kv::Kv::get).
     pub async fn would_start_empty(&mut self, cluster: &Cluster) -> Result<bool> {
         let copy = self.fetch_outline(cluster).await?;
         if copy.is_none() {

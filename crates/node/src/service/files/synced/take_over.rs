@@ -33,7 +33,7 @@ impl SyncedDir {
     ///
     /// # Errors
     /// [`Error::File`], the errors of [`Fence::write`], and [`Error::Refused`] if the copy is damaged, or outdated and
-    /// not [accepted](crate::Kv::accept_copy). After an error, release the claim instead of starting the program.
+    /// not [accepted](crate::kv::Kv::accept_copy). After an error, release the claim instead of starting the program.
     pub async fn take_over(&mut self, cluster: &Cluster, fence: &Fence) -> Result<()> {
         (self.custodian, self.fault) = (None, None);
         self.await_last_seal().await?;

@@ -90,7 +90,7 @@ async fn a_file_that_was_left_out_for_a_while_is_kept_for_good() {
     b.turn(|b| b.write("file", "b")).await;
     a.turn(|a| a.write("archive", "a")).await;
     let (mut a, mut b) = (a.excluding("a", "archive"), b.excluding("b", "archive"));
-    let key = crate::KeyRange::Key(ServiceKey::Excludes.of("door"));
+    let key = crate::kv::KeyRange::Key(ServiceKey::Excludes.of("door"));
     b.cluster.kv().act([], [Action::Delete(key)]).await.unwrap();
     b.turn(|b| fs::remove_file(b.path("archive")).unwrap())
         .await;
@@ -113,7 +113,7 @@ async fn the_holder_copies_a_file_as_soon_as_a_standby_removes_its_pattern() {
     a.write("a.log", "a");
     let (mut b, fence) = (b.reopen("b", |_| {}), held.fence());
     let stored = async {
-        let head = crate::KeyRange::Key(FileKeys::of("door").head());
+        let head = crate::kv::KeyRange::Key(FileKeys::of("door").head());
         let mut heads = cluster.kv().watch(head, fence.token());
         while StoredFiles::list(&cluster, "door")
             .await

@@ -1,0 +1,4 @@
+//! Opens the data that earlier releases stored.
+
+mod counter;
+mod stored;
