@@ -1,8 +1,19 @@
 //! Internals that `mqraft` and the packages need. These paths may change in any release.
 
+pub use ::integrations::{Data, MAX_REQUEST as MAX_JSON_REQUEST, TransactionDocument};
+pub use ::service::{CheckRules, SERVICES, Tally, short_line};
+pub use mqtt::input;
+pub use replica::{Excess, KEEP_SESSIONS, Queue, Survey, reserved, utc};
+pub use store::leave_to_owner;
+pub use tokio::sync::watch;
+
+pub use crate::boxed::Boxed;
+pub use crate::brokers::client_id::ClientId;
+pub use crate::brokers::identity::{BrokerKind, EMQX_NODES, SYSTEM_TOPICS, identify};
+pub use crate::brokers::session_trial::SessionTrial;
+pub use crate::brokers::setup::{checked, plain_session, random, subscriptions};
 pub use crate::brokers::topic_watch::{Heard, TopicWatch};
 pub use crate::clock::nap;
-pub use crate::doctor::probe::{Probe, Probed};
 pub use crate::files::archive::{check_snapshot_path, is_unused_data_dir, replace_file};
 pub use crate::handle::builder::STALL_TIMEOUT;
 pub use crate::handle::ending::Ending;
@@ -19,12 +30,11 @@ pub use crate::runtime::system_state::is_stopping as is_system_stopping;
 pub use crate::service::files::{Pause, PlannedChoice, Program, mark_added, size_warning};
 pub use crate::service::resources::ServiceResources;
 pub use crate::terms::{Language, in_own_terms};
-pub use ::integrations::{Data, MAX_REQUEST as MAX_JSON_REQUEST, TransactionDocument};
-pub use ::service::{CheckRules, SERVICES, Tally, short_line};
-pub use mqtt::input;
-pub use replica::{Excess, KEEP_SESSIONS, Queue, Survey, reserved, utc};
-pub use store::leave_to_owner;
-pub use tokio::sync::watch;
+
+/// The node's clocks, which follow virtual time in tests.
+pub mod clock {
+    pub use crate::clock::now;
+}
 
 /// Tells a node that it will be shut down once the machine's services have stopped. It no longer fences or outvotes
 /// its peer, which would leave both machines down.

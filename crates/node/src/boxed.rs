@@ -10,7 +10,7 @@ use tokio::task::JoinError;
 
 /// A future that is compiled with the crate that boxes it. The body of an `async fn` is compiled with each crate that
 /// awaits it.
-pub(crate) type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+pub type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// Boxes a future that is about to be spawned.
 pub(crate) fn boxed<T>(future: impl Future<Output = T> + Send + 'static) -> Boxed<'static, T> {

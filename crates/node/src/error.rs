@@ -468,7 +468,8 @@ impl Error {
         }
     }
 
-    pub(crate) fn of_start(error: replica::StartError) -> Error {
+    #[doc(hidden)]
+    pub fn of_start(error: replica::StartError) -> Error {
         match error {
             replica::StartError::Prefix(error) => Error::Prefix(error),
             replica::StartError::Formation(error) => Error::Formation(error),

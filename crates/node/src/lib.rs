@@ -80,7 +80,6 @@ pub mod admin;
 pub mod blocking;
 pub mod config;
 pub mod coordination;
-pub mod doctor;
 pub mod error;
 pub mod kv;
 pub mod messaging;

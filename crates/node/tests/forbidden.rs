@@ -3,8 +3,8 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use doctor::Probe;
 use mqtt::{Event, Properties, Qos};
-use raft_over_mqtt::__private::Probe;
 use raft_over_mqtt::RaftNode;
 use raft_over_mqtt::config::WriteAccess;
 use testkit::{Broker, SlowPath, Text, require_mosquitto, sized, wait_for_async};

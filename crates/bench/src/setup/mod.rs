@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use raft_over_mqtt::__private::Probe;
+use doctor::Probe;
 use raft_over_mqtt::Client;
 use raft_over_mqtt::admin::NodeStatus;
 use raft_over_mqtt::kv::Kv;

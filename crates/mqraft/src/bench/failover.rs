@@ -15,7 +15,7 @@
 use std::time::{Duration, Instant};
 
 use daemon::exit::Failure;
-use raft_over_mqtt::__private::Probe;
+use doctor::Probe;
 use raft_over_mqtt::Client;
 
 use super::report::{What, floor, ours};

@@ -13,7 +13,7 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use daemon::exit::{Exit, Failure};
-use raft_over_mqtt::__private::Probe;
+use doctor::Probe;
 use raft_over_mqtt::RaftNode;
 use raft_over_mqtt::kv::{KeyEvent, KeyRange, Kv};
 use tokio::sync::mpsc;

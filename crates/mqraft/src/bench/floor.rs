@@ -22,7 +22,7 @@ use std::time::{Duration, Instant};
 
 use bytes::{BufMut, Bytes, BytesMut};
 use daemon::exit::{Exit, Failure};
-use raft_over_mqtt::__private::{Probe, Probed};
+use doctor::{Probe, Probed};
 use raft_over_mqtt::Mqtt;
 use tokio::sync::oneshot;
 

@@ -10,8 +10,8 @@ use std::time::{Duration, Instant};
 
 use daemon::exit::{Exit, Failure};
 use daemon::settings::Connection;
+use doctor::Probe;
 use host::interrupt::watch_stdin;
-use raft_over_mqtt::__private::Probe;
 use raft_over_mqtt::Mqtt;
 use raft_over_mqtt::presence::{AgreedChange, AgreedChanges, AgreedMembers, Observer};
 use tokio::process::Child;

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use daemon::exit::{Exit, Failure};
 use daemon::settings::{self, Span};
-use raft_over_mqtt::__private::Probe;
+use doctor::Probe;
 use raft_over_mqtt::broker::EmbeddedBroker;
 use raft_over_mqtt::{Client, ClusterKey, Mqtt, RaftNode};
 use serde_json::{Value, json};

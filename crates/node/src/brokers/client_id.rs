@@ -7,12 +7,12 @@ use replica::Link;
 
 /// The common prefix of a process's client ids.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct ClientId(pub(crate) String);
+pub struct ClientId(pub String);
 
 impl ClientId {
     /// The id of the session with this broker: as it was given with the first. Two brokers of the list
     /// may be one, so that the others need ids of their own.
-    pub(crate) fn of(&self, link: Link) -> String {
+    pub fn of(&self, link: Link) -> String {
         match link {
             Link::FIRST => self.0.clone(),
             link => format!("{}-b{}", self.0, link.place() + 1),
@@ -20,7 +20,7 @@ impl ClientId {
     }
 
     /// The id of a leader's second session with this broker.
-    pub(crate) fn of_second(&self, link: Link) -> String {
+    pub fn of_second(&self, link: Link) -> String {
         format!("{}-out", self.of(link))
     }
 }

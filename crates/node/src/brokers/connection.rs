@@ -183,6 +183,12 @@ impl Mqtt {
         self
     }
 
+    /// Returns the client id, if the user has set one.
+    #[doc(hidden)]
+    pub fn given_client_id(&self) -> Option<&ClientId> {
+        self.client_id.as_ref()
+    }
+
     /// A client id that begins with this one and goes on by lot: for a process beside one that has it.
     ///
     /// # Errors
@@ -307,7 +313,8 @@ impl Mqtt {
 
     /// For a client that hears itself on this topic: where a broker carries no dots in topics, they are
     /// encoded.
-    pub(crate) fn heard_on(self, topic: &str) -> Mqtt {
+    #[doc(hidden)]
+    pub fn heard_on(self, topic: &str) -> Mqtt {
         self.each(|options| {
             options.test_topic = topic.contains('.').then(|| topic.to_owned());
             options.adopt_encoding = true;
@@ -360,7 +367,8 @@ impl Mqtt {
     }
 
     /// Only the brokers, of which there may be none.
-    pub(crate) fn without_nodes(mut self) -> Mqtt {
+    #[doc(hidden)]
+    pub fn without_nodes(mut self) -> Mqtt {
         self.brokers.retain(|options| !options.is_direct());
         self
     }
@@ -383,7 +391,8 @@ impl Mqtt {
     }
 
     /// The first of them.
-    pub(crate) fn first(&self) -> mqtt::Options {
+    #[doc(hidden)]
+    pub fn first(&self) -> mqtt::Options {
         self.brokers[0].clone()
     }
 
@@ -419,7 +428,8 @@ impl Mqtt {
     }
 
     /// A cluster may do without a key only if the brokers are on this machine, or are trusted.
-    pub(crate) fn check_keys(&self, ring: &replica::KeyRing) -> Result<()> {
+    #[doc(hidden)]
+    pub fn check_keys(&self, ring: &replica::KeyRing) -> Result<()> {
         let is_loopback = mqtt::Options::is_loopback;
         match ring.is_insecure() && !self.is_trusted && !self.brokers.iter().all(is_loopback) {
             true => {

@@ -11,10 +11,9 @@ use mqtt::{Event, Events, Incoming, Publisher, Qos, SessionSetup};
 use replica::{LeaderRecord, Name, Topics};
 use tokio::time::timeout;
 
-use super::identity::{SYSTEM_TOPICS, identify};
+use super::identity::{BrokerKind, SYSTEM_TOPICS, identify};
 use super::mark;
 use super::setup::random;
-use crate::doctor::AsTiebreaker;
 use crate::handle::shared::Shared;
 use crate::messaging::Endpoint;
 
@@ -48,9 +47,9 @@ pub(crate) async fn warn_of_trusted_broker(
     let doubt = loop {
         status.wait_for(|it| it.connected).await.ok()?;
         match inspect(endpoint).await {
-            Some(AsTiebreaker::Clustered(what)) => break format!("it is a cluster ({what})"),
-            Some(AsTiebreaker::Bridged(_)) => break "it has a bridge".to_owned(),
-            Some(AsTiebreaker::OneProcess(_)) => {
+            Some(BrokerKind::Clustered(what)) => break format!("it is a cluster ({what})"),
+            Some(BrokerKind::Bridged(_)) => break "it has a bridge".to_owned(),
+            Some(BrokerKind::OneProcess(_)) => {
                 if endpoint.has_spare_connections()
                     && !shared.retains_nothing.load(Ordering::Relaxed)
                     && finds_other_broker(endpoint, topics).await == Some(true)
@@ -78,7 +77,7 @@ pub(crate) async fn warn_of_trusted_broker(
 }
 
 /// Returns the broker's bridges, or else its kind.
-async fn inspect(endpoint: &Endpoint) -> Option<AsTiebreaker> {
+async fn inspect(endpoint: &Endpoint) -> Option<BrokerKind> {
     let (publisher, mut events) = connect(endpoint, &SYSTEM_TOPICS).await?;
     let messages = collect(&mut events, CONNECT_TIMEOUT, SYSTEM_PAUSE).await;
     publisher.disconnect().await;

@@ -17,18 +17,22 @@ const OVERTAKING: Duration = Duration::from_secs(1);
 
 const PERSISTENCE: Persistence = Persistence::new(Duration::from_secs(300), 1 << 20);
 
-pub(crate) struct SessionTrial {
-    pub(crate) options: Options,
+/// Tests how a broker treats persistent sessions.
+#[derive(Debug)]
+pub struct SessionTrial {
+    /// The broker and the login.
+    pub options: Options,
     /// Two unused client ids.
-    pub(crate) client_ids: [String; 2],
+    pub client_ids: [String; 2],
     /// A topic that this user may read and write. The node's own probes arrive there too.
-    pub(crate) topic: String,
-    pub(crate) payload: Bytes,
+    pub topic: String,
+    /// The payload of the test messages.
+    pub payload: Bytes,
 }
 
 impl SessionTrial {
     /// Returns whether the broker queues a message for a session that has no connection.
-    pub(crate) async fn keeps_messages(&self) -> Option<bool> {
+    pub async fn keeps_messages(&self) -> Option<bool> {
         let keeps = self.publish_while_absent().await;
         self.remove_session(&self.client_ids[0]).await;
         keeps
@@ -67,7 +71,7 @@ impl SessionTrial {
     /// unacknowledged one with its id and the DUP flag. An id then identifies a message, and a gap is a loss.
     ///
     /// A message that expires in the queue would show more, but consumers with the filter `#` would count it as lost.
-    pub(crate) async fn keeps_ids(&self) -> Option<bool> {
+    pub async fn keeps_ids(&self) -> Option<bool> {
         // A restart of the broker can spoil one attempt.
         for _ in 0..2 {
             let keeps = self.follow_ids().await;
@@ -116,7 +120,7 @@ impl SessionTrial {
 
     /// Returns whether a client of MQTT 3.1.1 gets a copy of a message for each filter that matches. With MQTT 5 there is
     /// no result.
-    pub(crate) async fn sends_copies(&self) -> Option<bool> {
+    pub async fn sends_copies(&self) -> Option<bool> {
         let mut client = Client::connect(self.options.clone(), &self.client_ids[1]).await?;
         let mut has_copy = None;
         if !client.publisher.is_v5() {

@@ -9,8 +9,8 @@ use crate::brokers::client_id::ClientId;
 use crate::error::{Error, Result};
 use crate::timeout::deadline_in;
 
-/// `text` as a name; `what` it names is part of the error.
-pub(crate) fn checked(what: &'static str, text: &str) -> Result<Name> {
+/// Parses a name. `what` is the kind of name, for the error message.
+pub fn checked(what: &'static str, text: &str) -> Result<Name> {
     Name::new(text).map_err(|source| Error::Name {
         what,
         name: text.to_owned(),
@@ -43,7 +43,7 @@ pub(crate) fn session(
 
 /// Opens a session without a will, and waits until it is up. `late` is the error if the broker has not even refused it
 /// within `timeout`.
-pub(crate) async fn plain_session(
+pub async fn plain_session(
     options: mqtt::Options,
     client_id: impl Fn(u64) -> String + Send + 'static,
     filters: &[String],
@@ -70,7 +70,7 @@ pub(crate) async fn plain_session(
 }
 
 /// The same QoS for each of these filters.
-pub(crate) fn subscriptions(filters: &[String], qos: Qos) -> Vec<(String, Qos)> {
+pub fn subscriptions(filters: &[String], qos: Qos) -> Vec<(String, Qos)> {
     filters.iter().map(|filter| (filter.clone(), qos)).collect()
 }
 
@@ -87,7 +87,7 @@ pub(crate) fn node_subscriptions(plan: &SessionPlan) -> Vec<(String, Qos)> {
 }
 
 /// Bytes that cannot be guessed, except in a simulation, where they follow from its seed.
-pub(crate) fn random<const N: usize>() -> Result<[u8; N]> {
+pub fn random<const N: usize>() -> Result<[u8; N]> {
     let mut bytes = [0; N];
     #[cfg(feature = "testing")]
     if let Some(simulation) = mqtt::rt::Simulation::current() {

@@ -1,7 +1,7 @@
 //! A consumer reports what it loses, and nothing else.
 
+use doctor::{Doctor, Finding};
 use raft_over_mqtt::config::Version;
-use raft_over_mqtt::doctor::{Doctor, Finding};
 use testkit::{Broker, Text, require_mosquitto};
 
 use super::consumer::lone_node;

@@ -1,6 +1,6 @@
 //! Implements `mqraft doctor`, which checks whether a broker is suitable for a cluster.
 //!
-//! The checks themselves are in [`raft_over_mqtt::doctor`]. `words.rs` turns each finding into a
+//! The checks themselves are in [`doctor`]. `words.rs` turns each finding into a
 //! message and a remedy, and `mosquitto.rs` generates a Mosquitto configuration that passes them.
 //! `service/` compares the settings with the limits of hosted brokers.
 
@@ -17,9 +17,9 @@ use std::time::Duration;
 
 use daemon::exit::{Exit, Failure};
 use daemon::settings::{Connection, Layer, Reader, Span, places};
+use doctor::{Doctor, Finding, Report, Severity};
 use host::interrupt::interrupted;
 use raft_over_mqtt::Mqtt;
-use raft_over_mqtt::doctor::{Doctor, Finding, Report, Severity};
 use serde_json::{Value, json};
 
 use crate::context::Context;

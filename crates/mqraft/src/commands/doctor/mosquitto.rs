@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use daemon::exit::{Exit, Failure};
 use daemon::settings::Layer;
-use raft_over_mqtt::doctor::{Access, Right};
+use doctor::{Access, Right};
 use serde_json::json;
 
 use super::args::DoctorArgs;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use daemon::exit::Failure;
 use daemon::settings::Layer;
-use raft_over_mqtt::doctor::Rights;
+use doctor::Rights;
 
 /// A node's default election timeout.
 pub(super) const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);

@@ -3,8 +3,8 @@
 use daemon::exit::Failure;
 use daemon::service::args::keys;
 use daemon::settings::Section;
+use doctor::{Access, Right, Rights};
 use raft_over_mqtt::__private::TopicWatch;
-use raft_over_mqtt::doctor::{Access, Right, Rights};
 
 /// The broker user of a section.
 pub(super) enum User<'a> {

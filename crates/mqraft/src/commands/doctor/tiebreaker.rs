@@ -1,6 +1,6 @@
 //! The findings about a broker as the tiebreaker of a pair, in words.
 
-use raft_over_mqtt::doctor::{AsTiebreaker, Disorder};
+use doctor::{AsTiebreaker, Disorder};
 
 use super::verdict::{Verdict, said};
 

@@ -1,6 +1,6 @@
 //! The result of one check, as text and JSON: of an examined broker, or of a service's published limits.
 
-use raft_over_mqtt::doctor::Severity;
+use doctor::Severity;
 use serde_json::{Value, json};
 
 /// A page that publishes a limit.

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use doctor::{Finding, Outcome, Purpose, Report, RoundTrip, Severity, Timeouts};
 use raft_over_mqtt::__private::KEEP_SESSIONS;
-use raft_over_mqtt::doctor::{Finding, Outcome, Purpose, Report, RoundTrip, Severity, Timeouts};
 use serde_json::{Value, json};
 
 use super::verdict::{Verdict, said, severity};

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use daemon::exit::{Exit, Failure};
 use daemon::settings::Layer;
-use raft_over_mqtt::doctor::{AsTiebreaker, Finding, Report, Severity};
+use doctor::{AsTiebreaker, Finding, Report, Severity};
 
 use super::transcript::Transcript;
 use crate::commands::doctor;

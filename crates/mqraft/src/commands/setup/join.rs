@@ -6,7 +6,7 @@ use std::path::Path;
 use clap::Args;
 use daemon::exit::{Exit, Failure};
 use daemon::settings::{self, Layer, places};
-use raft_over_mqtt::doctor::Finding;
+use doctor::Finding;
 use raft_over_mqtt::error::DisconnectReason::{ConnectTimeout, Unreachable};
 
 use super::broker::{self, Examined};

@@ -25,9 +25,9 @@ use clap::Args;
 use daemon::exit::{Exit, Failure};
 use daemon::service::config::query;
 use daemon::settings::{self, InitFlags, Layer, places};
+use doctor::{AsTiebreaker, Finding};
 use host::escape::for_shell;
 use raft_over_mqtt::__private::holds_cluster;
-use raft_over_mqtt::doctor::{AsTiebreaker, Finding};
 
 use super::init;
 use super::init::section::SectionArgs;

@@ -6,8 +6,8 @@ use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
+use doctor::{Doctor, Finding, Severity};
 use raft_over_mqtt::config::KeyRing;
-use raft_over_mqtt::doctor::{Doctor, Finding, Severity};
 use testkit::{
     Answer, Bench, Broker, Certificates, Process, Text, eventually, is_full, require_mosquitto,
     take_node, time_limit,

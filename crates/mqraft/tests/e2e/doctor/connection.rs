@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use raft_over_mqtt::doctor::Finding;
+use doctor::Finding;
 use raft_over_mqtt::error::DisconnectReason;
 use serde_json::Value;
 use testkit::{Bench, Broker, SlowPath, Text, eventually, sized};

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use doctor::{Finding, Outcome, Severity};
 use raft_over_mqtt::config::Version;
-use raft_over_mqtt::doctor::{Finding, Outcome, Severity};
 use testkit::{
     Bench, Broker, Certificates, Nats, RabbitMq, Text, eventually, require, require_mosquitto,
 };

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raft_over_mqtt::doctor::{Finding, Severity};
+use doctor::{Finding, Severity};
 use testkit::{Broker, SlowPath, require_mosquitto};
 
 use super::{at, doctor, examine, troubles};

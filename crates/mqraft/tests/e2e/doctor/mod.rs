@@ -13,9 +13,9 @@ mod timing;
 
 use std::time::Duration;
 
+use doctor::{Doctor, Finding, Report, Severity};
 use raft_over_mqtt::Mqtt;
 use raft_over_mqtt::config::KeyRing;
-use raft_over_mqtt::doctor::{Doctor, Finding, Report, Severity};
 use serde_json::Value;
 use testkit::{Bench, is_full, sized};
 

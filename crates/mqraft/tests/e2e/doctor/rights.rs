@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use doctor::{Access, Finding, Outcome, Purpose, Right, Rights, Severity};
 use raft_over_mqtt::config::Version;
-use raft_over_mqtt::doctor::{Access, Finding, Outcome, Purpose, Right, Rights, Severity};
 use testkit::{Broker, SlowPath, require_mosquitto, sample};
 
 use super::{at, doctor, examine, retained};

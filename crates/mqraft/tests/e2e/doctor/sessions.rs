@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use raft_over_mqtt::doctor::{Finding, Severity};
+use doctor::{Finding, Severity};
 use testkit::{Broker, require_mosquitto};
 
 use super::{at, doctor, examine, troubles};

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use raft_over_mqtt::doctor::Finding;
+use doctor::Finding;
 use testkit::{Answer, Bench, Broker, SlowPath, eventually, sized};
 
 use super::{at, doctor, examine, findings, retained};

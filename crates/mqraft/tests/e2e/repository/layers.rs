@@ -6,7 +6,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Our own crates by directory, and which of ours each may depend on in production.
-const LAYERS: [(&str, &str, &[&str]); 18] = [
+const LAYERS: [(&str, &str, &[&str]); 19] = [
     ("raft", "raft", &[]),
     ("protocol", "protocol", &["raft"]),
     ("replica", "replica", &["protocol", "raft"]),
@@ -30,6 +30,11 @@ const LAYERS: [(&str, &str, &[&str]); 18] = [
             "store",
         ],
     ),
+    (
+        "doctor",
+        "doctor",
+        &["mqtt", "raft", "raft-over-mqtt", "replica", "store"],
+    ),
     ("host", "host", &["raft-over-mqtt", "service"]),
     (
         "daemon",
@@ -40,7 +45,14 @@ const LAYERS: [(&str, &str, &[&str]); 18] = [
     (
         "mqraft",
         "mqraft",
-        &["daemon", "host", "mqraft-http", "raft-over-mqtt", "service"],
+        &[
+            "daemon",
+            "doctor",
+            "host",
+            "mqraft-http",
+            "raft-over-mqtt",
+            "service",
+        ],
     ),
     ("bindings", "bindings", &["mqtt", "raft-over-mqtt"]),
     (

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raft_over_mqtt::doctor::Severity;
+use doctor::Severity;
 use serde_json::json;
 
 use super::limits::{Limit, Retained, Service};

@@ -12,7 +12,7 @@ use std::fmt::Write as _;
 
 use daemon::exit::Failure;
 use daemon::settings::Layer;
-use raft_over_mqtt::doctor::Severity;
+use doctor::Severity;
 use serde_json::{Value, json};
 
 use super::args::ServiceName;

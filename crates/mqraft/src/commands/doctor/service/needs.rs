@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use daemon::exit::Failure;
 use daemon::settings::Layer;
-use raft_over_mqtt::doctor::{Right, Timeouts};
+use doctor::{Right, Timeouts};
 
 use super::super::node::{ELECTION_TIMEOUT, rights};
 

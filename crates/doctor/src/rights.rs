@@ -5,11 +5,9 @@
 //! that: it may write what any node may send. Where that is too much, ask through requests instead.
 
 use integrations::request_filter;
+use raft_over_mqtt::__private::{SYSTEM_TOPICS, checked};
+use raft_over_mqtt::Result;
 use replica::{Name, Topics};
-
-use crate::brokers::identity::SYSTEM_TOPICS;
-use crate::brokers::setup::checked;
-use crate::error::Result;
 
 /// The kind of access to a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -145,7 +143,7 @@ impl Rights {
         rights
     }
 
-    /// Returns the rules for a [`Client`](crate::Client).
+    /// Returns the rules for a [`Client`](raft_over_mqtt::Client).
     pub fn client(&self) -> Vec<Right> {
         let root = self.topics.root();
         vec![

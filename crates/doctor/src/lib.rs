@@ -1,4 +1,4 @@
-//! Test whether a broker is suitable for a cluster, as `mqraft doctor` does.
+//! Tests whether a broker is suitable for a cluster, as `mqraft doctor` does.
 //!
 //! A [`Doctor`] takes a node's settings and does what that node would do: it connects, leaves a Last Will, publishes and
 //! subscribes on each topic, retains and clears messages, and measures the time. It checks that each message comes back,
@@ -6,7 +6,7 @@
 //!
 //! ```no_run
 //! use raft_over_mqtt::Mqtt;
-//! use raft_over_mqtt::doctor::{Doctor, Severity};
+//! use doctor::{Doctor, Severity};
 //!
 //! # async fn example() -> raft_over_mqtt::Result<()> {
 //! let mqtt = Mqtt::new("mqtt://127.0.0.1")?;
@@ -33,7 +33,7 @@ mod measures;
 mod order;
 mod pace;
 mod packets;
-pub(crate) mod probe;
+mod probe;
 mod retained;
 mod rights;
 mod test_messages;
@@ -47,24 +47,19 @@ use std::path::Path;
 use std::time::Duration;
 
 use bytes::Bytes;
-use mqtt::{DisconnectReason, Incoming, Options, Qos, Version, Will};
-use replica::{KeyRing, Name, Publish, Topic};
-use tokio::sync::oneshot;
-use tokio::time::Instant;
-
-use crate::boxed::Boxed;
-use crate::brokers::connection::Mqtt;
-use crate::brokers::session_trial::SessionTrial;
-use crate::brokers::setup::checked;
-use crate::error::{Error, Result};
-
 pub use findings::{AsTiebreaker, Disorder, Finding, Outcome, Purpose, Report, RoundTrip};
 pub use measures::{Pace, Severity};
+use mqtt::{DisconnectReason, Incoming, Options, Qos, Version, Will};
+pub use probe::{Probe, Probed};
+use raft_over_mqtt::__private::{Boxed, SessionTrial, checked};
+use raft_over_mqtt::{Error, Mqtt, Result};
+use replica::{KeyRing, Name, Publish, Topic};
 pub use rights::{Access, Right, Rights};
-pub use timeouts::Timeouts;
-
 use test_messages::TestMessages;
 use test_session::{Lost, News, TestSession};
+pub use timeouts::Timeouts;
+use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 /// How often the first message is sent: at QoS 0 one may be lost.
 const PROBES: u32 = 3;
@@ -102,7 +97,7 @@ const CLUSTER_PATIENCE: Duration = Duration::from_secs(1);
 ///
 /// ```no_run
 /// use raft_over_mqtt::Mqtt;
-/// use raft_over_mqtt::doctor::{Doctor, Severity};
+/// use doctor::{Doctor, Severity};
 ///
 /// # async fn example() -> raft_over_mqtt::Result<()> {
 /// let mqtt = Mqtt::new("mqtt://127.0.0.1:1883")?;
@@ -222,7 +217,7 @@ impl Doctor {
     }
 
     /// Declares that the broker allows only one session per user or client id, like
-    /// [`crate::NodeBuilder::one_session`]. By default, the doctor detects this.
+    /// [`raft_over_mqtt::NodeBuilder::one_session`]. By default, the doctor detects this.
     pub fn one_session(mut self, on: bool) -> Doctor {
         self.one_session = on;
         self
@@ -286,11 +281,11 @@ impl Doctor {
         }
         self.mqtt.check_keys(&self.keys)?;
         let broker = self.mqtt.url();
-        if self.mqtt.brokers.len() != 1 {
+        if self.mqtt.clone().split().count() != 1 {
             return Err(Error::Missing("each broker is examined by itself"));
         }
         let mut messages = TestMessages::new(&self.prefix, cluster, me.clone(), self.keys.clone())?;
-        if let Some(id) = &self.mqtt.client_id {
+        if let Some(id) = self.mqtt.given_client_id() {
             messages.known_by(id, self.one_session);
         }
         let started = Instant::now();
@@ -482,7 +477,7 @@ impl Examination {
             force_login,
             ..
         } = &self.doctor;
-        let named = mqtt.client_id.is_some();
+        let named = mqtt.given_client_id().is_some();
         *force_login || login::may_log_in(&self.options, named, *one_session, *node_runs).await
     }
 

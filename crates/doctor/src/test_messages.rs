@@ -18,15 +18,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use mqtt::{Qos, Will};
 use raft::{Durable, NodeKey};
+use raft_over_mqtt::__private::{ClientId, clock, random};
+use raft_over_mqtt::{Error, Result};
 use replica::{
     Config, Effect, Event, HEADER, Input, KeyRing, Link, Name, Publish, Replica, Session,
     SessionPlan, StopReason, Topics,
 };
-
-use crate::brokers::client_id::ClientId;
-use crate::brokers::setup::random;
-use crate::clock;
-use crate::error::{Error, Result};
 
 /// Longer than a starting node waits for its own probe.
 const PROBED: Duration = Duration::from_secs(3);

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use mqtt::DisconnectReason;
+use raft_over_mqtt::__private::BrokerKind;
 
 use super::{Severity, Timeouts};
 
@@ -285,6 +286,18 @@ pub enum Disorder {
     Stored,
     /// A subscription got its retained message before an earlier subscription did.
     Answered,
+}
+
+impl From<BrokerKind> for AsTiebreaker {
+    fn from(kind: BrokerKind) -> AsTiebreaker {
+        match kind {
+            BrokerKind::OneProcess(product) => AsTiebreaker::OneProcess(product),
+            BrokerKind::OneNodeRunning(product) => AsTiebreaker::OneNodeRunning(product),
+            BrokerKind::Clustered(product) => AsTiebreaker::Clustered(product),
+            BrokerKind::Bridged(count) => AsTiebreaker::Bridged(count),
+            BrokerKind::Unknown => AsTiebreaker::Unknown,
+        }
+    }
 }
 
 impl AsTiebreaker {

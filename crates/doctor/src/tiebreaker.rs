@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use mqtt::{Incoming, Qos};
+use raft_over_mqtt::__private::{EMQX_NODES, SYSTEM_TOPICS, identify};
 use tokio::time::Instant;
 
 use super::retained::FIRST_PAUSE;
 use super::{AsTiebreaker, Examination, Finding, News, Step, TestSession};
-use crate::brokers::identity::{EMQX_NODES, SYSTEM_TOPICS, identify};
 
 /// How long the doctor waits for the list of nodes after its subscription is granted.
 const NODES_PATIENCE: Duration = Duration::from_millis(500);
@@ -77,7 +77,7 @@ impl Examination {
         if kept.is_empty() {
             kept.extend(self.read_emqx_nodes().await?);
         }
-        Ok(identify(&kept))
+        Ok(identify(&kept).into_iter().map(Into::into).collect())
     }
 
     /// Subscribes to EMQX's list of nodes alone, and waits for it.

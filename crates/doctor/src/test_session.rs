@@ -7,9 +7,8 @@ use mqtt::{
     Answer, DisconnectReason, Event, Events, Incoming, Options, PublishError, Publisher, Qos,
     SessionSetup, Will,
 };
+use raft_over_mqtt::{Error, Result};
 use tokio::time::{Instant, timeout_at};
-
-use crate::error::{Error, Result};
 
 /// The pause after a session's end, longer than any examination. Where a user has one session, one that came back
 /// would end its successor.
@@ -44,7 +43,7 @@ impl TestSession {
     ) -> Result<std::result::Result<TestSession, DisconnectReason>> {
         (options.backoff_min, options.backoff_max) = (NEVER, NEVER);
         // Each message arrives with the QoS that it was sent with, so that the two can be compared.
-        let subscriptions = crate::brokers::setup::subscriptions(filters, Qos::AtLeastOnce);
+        let subscriptions = raft_over_mqtt::__private::subscriptions(filters, Qos::AtLeastOnce);
         let (publisher, mut events) = mqtt::connect(options, move |_| SessionSetup {
             client_id: client_id.clone(),
             will: will.clone(),

@@ -5,11 +5,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use mqtt::{Event, Events, Publisher, Qos};
+use raft_over_mqtt::__private::{plain_session, random};
+use raft_over_mqtt::{Error, Mqtt, Result};
 use tokio::time::{Instant, timeout_at};
-
-use crate::brokers::connection::Mqtt;
-use crate::brokers::setup::{plain_session, random};
-use crate::error::{Error, Result};
 
 /// How long after its subscription a broker may take to deliver what it retains.
 const RETAINED: Duration = Duration::from_millis(500);
@@ -20,7 +18,7 @@ const RETAINED: Duration = Duration::from_millis(500);
 /// ```no_run
 /// use std::time::{Duration, Instant};
 /// use raft_over_mqtt::Mqtt;
-/// use raft_over_mqtt::__private::Probe;
+/// use doctor::Probe;
 ///
 /// # async fn example() -> raft_over_mqtt::Result<()> {
 /// let mqtt = Mqtt::new("mqtt://127.0.0.1:1883")?;
@@ -111,7 +109,7 @@ impl Probe {
     /// [`Error::TimedOut`] if there was still something after `timeout`, for each broker; else as [`Probe::connect`].
     pub async fn clear_retained(mqtt: Mqtt, root: &str, timeout: Duration) -> Result<usize> {
         let mut cleared = 0;
-        for broker in mqtt.without_nodes().each_alone() {
+        for broker in mqtt.without_nodes().split() {
             cleared += Probe::clear_at(broker, root, timeout).await?;
         }
         Ok(cleared)
