@@ -21,7 +21,7 @@ use bytes::Bytes;
 use raft::{Rng, Time};
 use replica::{Name, OtherPrefixError, Publish, Topics, check_other_prefix};
 use serde_json::{Value, json};
-use service::{ClusterVerdict, Level, ServiceStatus};
+use status::{ClusterVerdict, Level, ServiceStatus};
 
 use super::homeassistant_services::{self as services, id_of};
 

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use replica::{hex, sha256};
 use serde_json::{Map, Value, json};
-use service::ServiceStatus;
+use status::ServiceStatus;
 
 /// The start of the key of each such entity among the device's components.
 const PREFIX: &str = "service-";

@@ -6,7 +6,6 @@
 //! - `json_api` defines JSON requests, and `api_server` handles those that reach the leader over
 //!   MQTT.
 //! - `mirror` publishes keys as retained messages.
-//! - `service_topics` publishes the state of each service.
 //! - `homeassistant` builds discovery messages for Home Assistant.
 //! - `legacy` lets a cluster coexist with nodes of node-raft-over-mqtt 1.2.1.
 
@@ -19,7 +18,6 @@ mod json_api;
 mod legacy;
 mod mirror;
 mod rate_limit;
-mod service_topics;
 #[cfg(test)]
 mod tests;
 
@@ -41,4 +39,3 @@ pub use legacy::{
 };
 pub use mirror::{Mirror, MirrorRecord, Retain};
 pub use rate_limit::{Admission, Allowance, Bucket, Senders};
-pub use service_topics::{Knowledge, ServiceMessage, ServiceTopics};

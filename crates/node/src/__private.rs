@@ -1,9 +1,10 @@
 //! Internals that `mqraft` and the packages need. These paths may change in any release.
 
 pub use ::integrations::{Data, MAX_REQUEST as MAX_JSON_REQUEST, TransactionDocument};
-pub use ::service::{CheckRules, SERVICES, Tally, short_line};
+pub use ::service::{CheckRules, SERVICES, Tally};
 pub use mqtt::input;
 pub use replica::{Excess, KEEP_SESSIONS, Queue, Survey, reserved, utc};
+pub use status::short_line;
 pub use store::leave_to_owner;
 pub use tokio::sync::watch;
 

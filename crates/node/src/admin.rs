@@ -18,10 +18,6 @@
 //! ```
 
 #[doc(inline)]
-pub use ::service::{
-    Absence, ClusterFacts, ClusterVerdict, Level as ClusterLevel, Survival, Voters,
-};
-#[doc(inline)]
 pub use raft::{AgreedSettings, Index, LeaseSource, Settings, Term};
 #[doc(inline)]
 pub use replica::{
@@ -29,6 +25,8 @@ pub use replica::{
     NodeStatus, PairStatus, Path as NodePath, Paths as NodePaths, Problem, Prospects, SavedMeta,
     SavedSnapshot, Sizes, Tiebreaker,
 };
+#[doc(inline)]
+pub use status::{Absence, ClusterFacts, ClusterVerdict, Level as ClusterLevel, Survival, Voters};
 
 pub use crate::files::archive::{
     NewCluster, Recovery, read_snapshot, recover, restore_snapshot, write_snapshot,

@@ -10,8 +10,7 @@
 use std::time::Duration;
 
 use raft::Time;
-
-use super::record::{Fitness, one_line};
+use status::{Fitness, LEAST_PROOF, STABLE, one_line};
 
 /// After so many crashes in a row a machine has failed.
 pub(super) const CRASHES: u32 = 3;
@@ -19,18 +18,12 @@ pub(super) const CRASHES: u32 = 3;
 /// A program that has run for so long has started well.
 pub(super) const STARTED_WELL: Duration = Duration::from_secs(60);
 
-/// The shortest run that counts as proof that the program works.
-pub(super) const LEAST_PROOF: Duration = Duration::from_secs(5);
-
 /// A run is proof only if it is so many times longer than the runs that failed.
 const PROOF_FACTOR: u32 = 3;
 
 /// The first pause before a machine that gave way is fit again.
 const FIRST_PAUSE: Duration = Duration::from_secs(60);
 const LONGEST_PAUSE: Duration = Duration::from_secs(24 * 3600);
-
-/// A run of this length shows that a failback has succeeded, and ends a streak of crashes.
-pub(super) const STABLE: Duration = Duration::from_secs(10 * 60);
 
 /// The first pause before a failed machine takes over from one that fails too. It grows to [`LONGEST_RESTART`].
 const FIRST_RETRY: Duration = Duration::from_secs(15);

@@ -17,10 +17,9 @@ use std::time::Duration;
 use litemap::LiteMap;
 use raft::Time;
 use replica::LeaseId;
+use status::{Queued, STABLE, ServiceView, Streak, Streaks};
 
-use super::back_off::{STABLE, pause};
-use super::record::{Streak, Streaks};
-use super::view::{Queued, ServiceView};
+use super::back_off::pause;
 
 /// So many crashes in a row are a loop. A single one may be a reboot or a power cut.
 const LOOP: u32 = 2;

@@ -8,7 +8,9 @@
 
 use std::time::Duration;
 
-use crate::back_off::{LEAST_PROOF, STABLE, STARTED_WELL};
+use status::{LEAST_PROOF, STABLE};
+
+use crate::back_off::STARTED_WELL;
 
 /// The failure of a program that ends early.
 pub(super) const ENDS_EARLY: &str = "it ends early with exit code 0, although it used to keep running; if it is meant to end and repeat, give it a check";

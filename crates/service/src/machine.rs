@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use raft::Time;
+use status::ServiceView;
 
 use crate::interface::{Grant, Input, Output, Rules};
 use crate::placement::{Candidacy, Decision, Placement, Seat};
 use crate::supervisor::Supervisor;
-use crate::view::ServiceView;
 
 #[cfg(test)]
 mod tests;

@@ -4,8 +4,7 @@
 //! repair, and drops the fields that it does not know, but it ignores unknown keys. A candidate's record says whether it
 //! obeys these orders, so that one which would have no effect is refused.
 
-use crate::record::{MaintenanceRecord, Restart, ServiceKey};
-use crate::view::ServiceView;
+use status::{MaintenanceRecord, Restart, ServiceKey, ServiceView};
 
 /// An operator's order that leaves a service on its machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,8 +31,8 @@ impl Maintenance {
     ) -> Result<(ServiceKey<'static>, Option<String>), String> {
         match self {
             Maintenance::Resume => Ok((ServiceKey::Pause, None)),
-            Maintenance::Pause => view.obeying_holder().map(|_| (ServiceKey::Pause, Some("{}".to_owned()))),
-            Maintenance::Restart => match view.obeying_holder()? {
+            Maintenance::Pause => obeying_holder(view, ).map(|_| (ServiceKey::Pause, Some("{}".to_owned()))),
+            Maintenance::Restart => match obeying_holder(view, )? {
                 (token, record) if record.is_supervised => {
                     Ok((ServiceKey::Restart, serde_json::to_string(&Restart { token }).ok()))
                 }
@@ -43,23 +42,21 @@ impl Maintenance {
     }
 }
 
-impl ServiceView {
-    /// The holder's token and its answers, or why there is no holder that obeys.
-    pub(super) fn obeying_holder(&self) -> Result<(u64, MaintenanceRecord), String> {
-        if self.order.stopped {
-            return Err("is stopped: start it first".to_owned());
-        }
-        if self.drilling().is_some() {
-            return Err("is in a drill: wait for its end".to_owned());
-        }
-        let holder = self
-            .queue
-            .first()
-            .ok_or("runs nowhere: `mqraft status` says why")?;
-        let machine = &holder.record.machine;
-        let record = holder.record.maintenance.ok_or_else(|| {
-            format!("is held by {machine}, whose mqraft does not know this order: upgrade it there")
-        })?;
-        Ok((holder.token, record))
+/// The holder's token and its answers, or why there is no holder that obeys.
+pub(super) fn obeying_holder(view: &ServiceView) -> Result<(u64, MaintenanceRecord), String> {
+    if view.order.stopped {
+        return Err("is stopped: start it first".to_owned());
     }
+    if view.drilling().is_some() {
+        return Err("is in a drill: wait for its end".to_owned());
+    }
+    let holder = view
+        .queue
+        .first()
+        .ok_or("runs nowhere: `mqraft status` says why")?;
+    let machine = &holder.record.machine;
+    let record = holder.record.maintenance.ok_or_else(|| {
+        format!("is held by {machine}, whose mqraft does not know this order: upgrade it there")
+    })?;
+    Ok((holder.token, record))
 }

@@ -12,8 +12,7 @@ use bytes::Bytes;
 use replica::reserved::RESOURCES;
 use replica::{KeyValue, LeaseId, hex, sha256};
 use serde::{Deserialize, Serialize};
-
-use crate::view::ServiceView;
+use status::ServiceView;
 
 /// The value of the keys by which a candidate reserves its resources.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

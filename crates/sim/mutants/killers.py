@@ -16,7 +16,7 @@ PANIC = re.compile(r"panicked at (\S+?):\d+:\d+:\n(.*)")
 
 RAFT, REPLICA, STORE, MQTT, NODE = (Path("crates", name) for name in ("raft", "replica", "store", "mqtt", "node"))
 PROTOCOL, SERVICE, INTEGRATIONS = (Path("crates", name) for name in ("protocol", "service", "integrations"))
-SCENARIOS = Path("crates", "scenarios")
+STATUS, SCENARIOS = Path("crates", "status"), Path("crates", "scenarios")
 
 
 @dataclass
@@ -49,6 +49,7 @@ SUITES = {
     ],
     PROTOCOL: [Suite(PROTOCOL), Suite(REPLICA)],
     REPLICA: [Suite(REPLICA)],
+    STATUS: [Suite(STATUS), Suite(SERVICE)],
     SERVICE: [Suite(SERVICE)],
     INTEGRATIONS: [Suite(INTEGRATIONS)],
     STORE: [Suite(STORE, ("--tests",), ("store", "recovery"))],

@@ -2,12 +2,14 @@
 
 use std::collections::BTreeSet;
 
-use crate::{HomeAssistant, HomeView, Withdrawal};
 use bytes::Bytes;
 use raft::Time;
 use replica::{Name, Problem, Publish, Topics};
 use serde_json::{Value, json};
-use service::{ClusterVerdict, Level, ServiceView};
+use service::ServiceView;
+use status::{ClusterVerdict, Level};
+
+use crate::{HomeAssistant, HomeView, Withdrawal};
 
 const ID: &str = "raft-plant-a-9284c52d";
 const DEVICE: &str = "homeassistant/device/raft-plant-a-9284c52d/config";

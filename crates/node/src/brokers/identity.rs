@@ -33,7 +33,7 @@ pub fn identify(kept: &[Incoming]) -> Vec<BrokerKind> {
         let message = kept.iter().find(|message| message.topic == topic)?;
         Some(String::from_utf8_lossy(&message.payload).into_owned())
     };
-    let short = |text: &str| service::short_line(text, 80);
+    let short = |text: &str| status::short_line(text, 80);
     let mut findings = vec![match (said(VERSION), said(EMQX_NODES)) {
         (_, Some(nodes)) if nodes.contains(',') => {
             BrokerKind::Clustered(format!("EMQX with the nodes {}", short(&nodes)))

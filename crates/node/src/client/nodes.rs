@@ -8,7 +8,7 @@ use replica::{
     ClientEvent, ClientInput, Download, Export, KeyRange, Name, NodeStatus, Reading, Save,
     SavedSnapshot,
 };
-use service::ClusterFacts;
+use status::ClusterFacts;
 use tokio::sync::mpsc;
 use tokio::time::Instant;
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use replica::{Availability, ConsumerStatus};
-use service::{ClusterVerdict, Level};
+use status::{ClusterVerdict, Level};
 
 use crate::clock;
 use crate::error::Result;

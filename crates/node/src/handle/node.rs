@@ -482,7 +482,7 @@ impl RaftNode {
     ///
     /// # Errors
     /// Fails if the node has stopped.
-    pub async fn cluster_facts(&self) -> Result<::service::ClusterFacts> {
+    pub async fn cluster_facts(&self) -> Result<status::ClusterFacts> {
         let (answer, answered) = oneshot::channel();
         self.send(Command::ClusterFacts(answer)).await?;
         answered.await.map_err(|_| Error::Closed)

@@ -11,20 +11,18 @@ pub(crate) mod withdraw;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use integrations::{
-    HomeAssistant, HomeView, Legacy, LegacyEffect, LegacyEvent, LegacyView, ServiceTopics,
-};
+use integrations::{HomeAssistant, HomeView, Legacy, LegacyEffect, LegacyEvent, LegacyView};
 use mqtt::Qos;
 use raft::{Role, Time};
 use replica::{ActiveNode, PresenceEvent, Publish, Replica};
-use service::{ClusterFacts, ServiceStatus};
+use service_topics::ServicePublisher;
+use status::{ClusterFacts, ServiceStatus, ServiceTopics};
 
 use crate::brokers::links::Links;
 use crate::clock;
 use crate::handle::shared::Shared;
 use crate::handle::status::{LegacyLed, LegacyStatus};
 use crate::log::Log;
-use service_topics::ServicePublisher;
 
 /// How often the active nodes are counted, at most: observers come and go by the thousand.
 const LOOK_GAP: Duration = Duration::from_millis(500);

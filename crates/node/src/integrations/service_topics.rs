@@ -7,11 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use integrations::{Knowledge, ServiceMessage, ServiceTopics};
 use mqtt::{Answer, Delivery, DisconnectReason, Properties, PublishError, Publisher};
 use raft::{Role, Time};
 use replica::{Link, Replica};
-use service::{ServiceKeys, ServiceStatus};
+use status::{Knowledge, ServiceKeys, ServiceMessage, ServiceStatus, ServiceTopics};
 
 use crate::brokers::forbidden_topics::{ForbiddenTopics, may_be_for_a_message};
 use crate::brokers::links::Links;

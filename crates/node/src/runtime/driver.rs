@@ -116,7 +116,7 @@ pub(crate) struct DriverState {
     /// Callers that wait for the end of the next step.
     woken_by: Vec<oneshot::Sender<()>>,
     /// Callers that wait for the end of a poll of all nodes.
-    polled_by: Vec<oneshot::Sender<service::ClusterFacts>>,
+    polled_by: Vec<oneshot::Sender<status::ClusterFacts>>,
     watchers: Watchers,
     tasks: BTreeMap<Token, (Token, TaskEnds)>,
     last_token: u64,
@@ -260,7 +260,7 @@ impl Driver {
         let (publisher, mut view) = self.publisher();
         publisher.publish(&mut view);
         if !self.state.polled_by.is_empty() && !self.replica.is_polling() {
-            let facts = service::ClusterFacts::of_node(&self.replica);
+            let facts = status::ClusterFacts::of_node(&self.replica);
             for caller in self.state.polled_by.drain(..) {
                 let _ = caller.send(facts.clone());
             }

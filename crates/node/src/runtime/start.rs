@@ -388,7 +388,7 @@ impl NodeBuilder {
                 None if storage.is_ephemeral() => Bequest::default().resuming(resumption),
                 None => Bequest::of_machine(self.keys_on_machine().await).resuming(resumption),
             },
-            services: service::RECORDS,
+            services: status::RECORDS,
             ..Config::new(id.clone(), identity.key, cluster.clone(), voters.clone())
         };
         let formation = identity.formation.as_deref();
@@ -712,7 +712,7 @@ impl NodeBuilder {
             let home = HomeAssistant::new(prefix, &topics, version, seed, now);
             home.map_err(wrong(HOME_ASSISTANT, prefix))
         });
-        let services = integrations::ServiceTopics::new(&topics, names.id.clone());
+        let services = status::ServiceTopics::new(&topics, names.id.clone());
         Ok(Integrations::new(
             services,
             legacy.transpose()?,

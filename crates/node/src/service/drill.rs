@@ -75,7 +75,7 @@ impl Kv {
     /// or has a machine with an older version. Also the errors of [`Kv::propose`].
     pub async fn drill(&self, name: &str) -> Result<GivenDrill> {
         loop {
-            let planned = self.known_service(name).await?.plan_drill(wall_ms());
+            let planned = service::plan_drill(&self.known_service(name).await?, wall_ms());
             let (record, revision) =
                 planned.map_err(|why| Error::Refused(format!("service {name:?} {why}")))?;
             if replace_record(self, ServiceKey::Drill.of(name), revision, &record).await? {

@@ -79,7 +79,7 @@ pub(crate) enum Command {
         answer: oneshot::Sender<RangeReading>,
     },
     Metrics(oneshot::Sender<Metrics>),
-    ClusterFacts(oneshot::Sender<service::ClusterFacts>),
+    ClusterFacts(oneshot::Sender<status::ClusterFacts>),
     SetMetric(Metric),
     SetTags(Tags),
     SetRelinquishTimeout(Duration),

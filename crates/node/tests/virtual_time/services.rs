@@ -4,10 +4,10 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use raft_over_mqtt::config::Failover;
+use raft_over_mqtt::coordination::Claim;
 use raft_over_mqtt::service::{Candidacy, Candidate, Order, Outcome};
-use raft_over_mqtt::{Client, RaftNode};
-
 use raft_over_mqtt::testing::TestCluster;
+use raft_over_mqtt::{Client, RaftNode};
 
 use crate::common::{NAMES, SOON, mqtt, until, within};
 
@@ -104,4 +104,41 @@ async fn work_that_keeps_panicking_lets_others_come_first() {
     within(SOON, kv.while_elected("pump", "b", SOON, sees_why))
         .await
         .expect("a win");
+}
+
+/// A new cluster would have forgotten the order, and would start the service.
+#[tokio::test(start_paused = true)]
+async fn a_node_without_services_keeps_a_cluster_in_which_its_peers_service_is_stopped() {
+    for is_stopped in [false, true] {
+        let mut cluster = TestCluster::start_with(["a", "b"], |url, name| {
+            Ok(RaftNode::initialize(mqtt(url), name)
+                .auto()
+                .tiebreaker("broker"))
+        })
+        .await;
+        let kv = cluster.node("a").kv();
+        let candidate = Candidate::new(Candidacy::new("a"));
+        let contender = kv.contend(election("pump"), SOON);
+        let claim = within(SOON, contender.as_candidate(&candidate).next()).await;
+        if is_stopped {
+            kv.stop_service("pump").await.expect("a leader");
+        }
+        claim.expect("a win").release().await.expect("a leader");
+        tokio::time::sleep(SOON).await;
+
+        cluster.cut_power("a");
+        cluster.cut_power("b");
+        cluster.wipe_disk("a");
+        let plain = cluster.restart("b").await;
+        cluster.restart("a").await;
+        let leader = plain.wait_for_leader(Duration::from_secs(60)).await;
+        assert_eq!(leader.is_err(), is_stopped, "{leader:?}");
+    }
+}
+
+fn election(name: &str) -> Claim {
+    Claim::Election {
+        name: name.into(),
+        value: "a".into(),
+    }
 }

@@ -6,9 +6,7 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
-
-use super::head::Head;
-use super::patterns::{copies_no_less, is_exception};
+use status::files::{Head, copies_no_less, is_exception};
 
 /// How many machines' settings are remembered. The one that has been unchanged for longest is forgotten first.
 const MAX_MACHINES: usize = 16;
@@ -57,25 +55,6 @@ impl Excludes {
             settings().flatten().partition(|it| is_exception(it));
         common.retain(|pattern| settings().all(|it| it.contains(pattern)));
         common.into_iter().chain(exceptions).cloned().collect()
-    }
-}
-
-impl Head {
-    /// The patterns of the files about which this copy says nothing to `machine`, so that a restore leaves them alone.
-    ///
-    /// Beside its own, these are the patterns that were removed since that machine ran the service: their files are
-    /// missing because they were never stored. That ends if the copy `has_match`, since files of two machines must not mix.
-    pub fn left_out_for(&self, machine: &str, has_match: impl Fn(&str) -> bool) -> Vec<String> {
-        let now = &self.writer.exclude;
-        let own = self.earlier.iter().filter(|it| it.machine == machine);
-        let mut removed: Vec<_> = own
-            .flat_map(|it| &it.exclude)
-            .filter(|it| !now.contains(it) && (is_exception(it) || !has_match(it)))
-            .collect();
-        if removed.iter().all(|it| is_exception(it)) {
-            removed.clear();
-        }
-        removed.into_iter().chain(now).cloned().collect()
     }
 }
 

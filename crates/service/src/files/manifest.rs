@@ -6,6 +6,7 @@ use minicbor::Decoder;
 use minicbor::bytes::{ByteSlice, ByteVec};
 use minicbor::encode::MapIter;
 use minicbor::{Decode, Encode};
+use status::files::ChunkId;
 
 /// How many bytes the files of one service may have together.
 pub const MAX_SYNCED_BYTES: u64 = 32 << 20;
@@ -21,19 +22,6 @@ pub const MAX_MANIFEST: usize = 4 << 20;
 
 /// The folder in the directory that holds the marker and the files that were set aside. It is never copied.
 pub const OWN_FOLDER: &str = ".mqraft";
-
-/// The first 160 bits of a chunk's SHA-256.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Encode, Decode)]
-#[cbor(transparent)]
-pub struct ChunkId(#[cbor(n(0), with = "minicbor::bytes")] pub(super) [u8; 20]);
-
-impl ChunkId {
-    /// The id of a chunk with this content.
-    pub fn of(content: &[u8]) -> ChunkId {
-        let digest = replica::sha256(content);
-        ChunkId(*digest.first_chunk().expect("SHA-256 has 32 bytes"))
-    }
-}
 
 /// The kind of an entry, with all that makes two entries the same file.
 #[derive(Clone, Debug, PartialEq, Eq, Encode, Decode)]

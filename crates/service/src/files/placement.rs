@@ -3,9 +3,8 @@
 //! These rules act on news that may be late, so they only spare claims that would be in vain. [`super::Takeover`] decides
 //! again under the claim.
 
-use super::custody::{Behind, Custody};
-use crate::record::{CandidateRecord, FilesRecord, Fitness, Health};
-use crate::view::ServiceView;
+use status::files::{Behind, Custody};
+use status::{CandidateRecord, FilesRecord, Fitness, Health, ServiceView};
 
 /// A candidate's knowledge of its own directory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -78,89 +77,51 @@ impl FilesReport {
     }
 }
 
-impl ServiceView {
-    /// The record of the newest files, and the revision at which it was written; 0 if there is none.
-    pub fn custody(&self) -> (Option<&Custody>, u64) {
-        (self.custody.as_ref(), self.custody_revision)
-    }
+/// Why a machine without a directory may not get the service.
+///
+/// Only the machine that ran it last has the right files without a restore. Once that one has no directory either, and
+/// no candidate has, the operator has removed the setting on purpose.
+pub(crate) fn bar_without_directory(view: &ServiceView, machine: &str) -> Option<String> {
+    let others = || view.candidates.values().filter(|it| it.machine != machine);
+    let can_run =
+        |it: &CandidateRecord| it.fitness > Fitness::Failed && !view.drained.contains(&it.machine);
+    let mut synced = others().filter(|it| it.files.is_some());
+    let is_barred = match &view.custody {
+        None => {
+            synced.next().is_some() && view.start.as_ref().is_none_or(|it| it.machine != machine)
+        }
+        Some(last) if last.machine == machine => last.pins().is_none() && synced.any(can_run),
+        Some(last) => {
+            // An unfit machine may only have failed to open its directory.
+            let has_withdrawn = others().any(|it| {
+                it.machine == last.machine && it.fitness != Fitness::Unfit && !can_run(it)
+            });
+            synced.next().is_some() || !(last.is_unsynced || has_withdrawn)
+        }
+    };
+    is_barred.then(|| "it has no sync-dir, and would start without the service's files: set sync-dir there, or remove it on all machines".to_owned())
+}
 
-    /// The machines that are both offline and drained.
-    pub fn retired(&self) -> impl Iterator<Item = &str> {
-        self.offline()
-            .into_iter()
-            .filter(|it| self.drained.contains(*it))
-    }
-
-    pub(crate) fn behind(&self) -> Option<&Behind> {
-        self.custody.as_ref()?.behind.as_ref()
-    }
-
-    /// The machine that alone may have the service.
-    pub(crate) fn pinned(&self) -> Option<&str> {
-        self.custody.as_ref()?.pins()
-    }
-
-    /// Why a machine without a directory may not get the service.
-    ///
-    /// Only the machine that ran it last has the right files without a restore. Once that one has no directory either, and
-    /// no candidate has, the operator has removed the setting on purpose.
-    pub(crate) fn bar_without_directory(&self, machine: &str) -> Option<String> {
-        let others = || self.candidates.values().filter(|it| it.machine != machine);
-        let can_run = |it: &CandidateRecord| {
-            it.fitness > Fitness::Failed && !self.drained.contains(&it.machine)
-        };
-        let mut synced = others().filter(|it| it.files.is_some());
-        let is_barred = match &self.custody {
-            None => {
-                synced.next().is_some()
-                    && self.start.as_ref().is_none_or(|it| it.machine != machine)
-            }
-            Some(last) if last.machine == machine => last.pins().is_none() && synced.any(can_run),
-            Some(last) => {
-                // An unfit machine may only have failed to open its directory.
-                let has_withdrawn = others().any(|it| {
-                    it.machine == last.machine && it.fitness != Fitness::Unfit && !can_run(it)
-                });
-                synced.next().is_some() || !(last.is_unsynced || has_withdrawn)
-            }
-        };
-        is_barred.then(|| "it has no sync-dir, and would start without the service's files: set sync-dir there, or remove it on all machines".to_owned())
-    }
-
-    /// The record that a holder without a directory writes, so that no machine takes the copy for current.
-    pub(crate) fn custody_without_directory(&self, token: u64) -> Option<Custody> {
-        let start = self.start.as_ref().filter(|it| it.token == token)?;
-        let before = self
-            .custody
-            .as_ref()
-            .filter(|it| it.token < token || it.token == token && !it.is_unsynced)?;
-        let copied_ms = before
-            .behind
-            .as_ref()
-            .map_or(Some(start.since_ms), |it| it.copied_ms);
-        let why = format!(
-            "{} has run it without sync-dir: set that there, or remove it on all machines",
-            start.machine
-        );
-        Some(Custody {
-            machine: start.machine.clone(),
-            token,
-            is_unsynced: true,
-            behind: Some(Behind::new(&why, copied_ms)),
-            ..Custody::default()
-        })
-    }
-
-    /// Whether this machine ran the service last, and did not hand its files over.
-    pub(crate) fn was_interrupted(&self, machine: &str) -> bool {
-        self.custody
-            .as_ref()
-            .is_some_and(|it| it.is_open && it.machine == machine)
-    }
-
-    /// Whether a candidate may have writes that the copy lacks. It comes first, so that an outage loses none.
-    pub(crate) fn has_last_writes(&self, record: &CandidateRecord) -> bool {
-        let files = record.files.as_ref();
-        files.is_some_and(|files| files.is_ahead || self.was_interrupted(&record.machine))
-    }
+/// The record that a holder without a directory writes, so that no machine takes the copy for current.
+pub(crate) fn custody_without_directory(view: &ServiceView, token: u64) -> Option<Custody> {
+    let start = view.start.as_ref().filter(|it| it.token == token)?;
+    let before = view
+        .custody
+        .as_ref()
+        .filter(|it| it.token < token || it.token == token && !it.is_unsynced)?;
+    let copied_ms = before
+        .behind
+        .as_ref()
+        .map_or(Some(start.since_ms), |it| it.copied_ms);
+    let why = format!(
+        "{} has run it without sync-dir: set that there, or remove it on all machines",
+        start.machine
+    );
+    Some(Custody {
+        machine: start.machine.clone(),
+        token,
+        is_unsynced: true,
+        behind: Some(Behind::new(&why, copied_ms)),
+        ..Custody::default()
+    })
 }

@@ -179,7 +179,7 @@ fn stops(outputs: &[Output]) -> bool {
 fn an_order_restarts_the_program_once_and_is_no_failure() {
     let (mut machine, now) = (holder(false), Time(0));
     let order = |token| ServiceView {
-        restart: Some((crate::record::Restart { token }, 20)),
+        restart: Some((status::Restart { token }, 20)),
         ..ServiceView::default()
     };
     machine.place(&order(TOKEN - 1), Seat::Holding(TOKEN), now);

@@ -1,9 +1,10 @@
 //! Whether the holder has carried out an order to restart, pause or resume.
 
+use status::ServiceState;
+
 use super::Outcome::{Done, Failed, Pending};
 use super::{Case, Verdict};
 use crate::maintenance::Maintenance;
-use crate::status::ServiceState;
 
 impl Case {
     pub(super) fn judge_maintenance(&self, order: Maintenance, revision: u64) -> Verdict {

@@ -7,11 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use raft::Time;
+use status::{
+    CandidateRecord, ServiceKeys, ServiceState, ServiceStatus, ServiceView, StandbyState,
+};
 
 use super::maintenance::Maintenance;
-use super::record::CandidateRecord;
-use super::status::{ServiceState, ServiceStatus, StandbyState};
-use super::view::{ServiceKeys, ServiceView};
 
 mod maintenance;
 #[cfg(test)]

@@ -13,10 +13,9 @@
 use std::time::Duration;
 
 use raft::Time;
+use status::{ServiceView, StartRecord};
 
 use super::{Candidacy, Placement};
-use crate::record::StartRecord;
-use crate::view::ServiceView;
 
 impl Placement {
     /// Takes the priority, the failback and the facts about checks from `new`.
@@ -48,13 +47,5 @@ impl Placement {
             returns_ms: u64::try_from(within.as_millis()).ok(),
             ..start.clone()
         })
-    }
-}
-
-impl ServiceView {
-    /// Whether this machine has released the claim only to take it again with other settings.
-    pub(crate) fn is_returning(&self, machine: &str) -> bool {
-        let start = self.start.as_ref();
-        start.is_some_and(|start| start.returns_ms.is_some() && start.machine == machine)
     }
 }

@@ -7,15 +7,14 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use raft::Time;
+use status::{
+    EventKind, MoveReason, Note, STABLE, ServiceEvent, ServiceView, StartRecord, last_lines,
+    millis, short_line,
+};
 
 use super::Placement;
 use super::news::News;
 use super::standbys::StandbyWatch;
-use crate::back_off::STABLE;
-use crate::health::short_line;
-use crate::history::{EventKind, Note, ServiceEvent, last_lines, millis};
-use crate::record::{MoveReason, StartRecord};
-use crate::view::ServiceView;
 
 /// How many notes wait to be stored. Beyond it the oldest is dropped.
 const MAX_NOTES: usize = 64;

@@ -7,11 +7,10 @@ use std::time::Duration;
 
 use litemap::LiteMap;
 use raft::Time;
+use status::{Fitness, MoveReason, Queued, STABLE, ServiceView, one_line};
 
 use super::Placement;
-use crate::back_off::{STABLE, doubled};
-use crate::record::{Fitness, MoveReason, one_line};
-use crate::view::{Queued, ServiceView};
+use crate::back_off::doubled;
 
 /// The subject under which a failed demotion is reported. An order to start clears it.
 pub const DEMOTION: &str = "demotion";

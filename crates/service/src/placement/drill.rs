@@ -3,14 +3,12 @@
 use std::time::Duration;
 
 use raft::Time;
+use status::{
+    DrillRecord, DrillState, EventKind, LEAST_PROOF, MoveReason, ServiceView, StartRecord,
+};
 
 use super::chronicle::cause_of;
 use super::{Placement, Source, Stalls};
-use crate::back_off::LEAST_PROOF;
-use crate::drill::{DrillRecord, DrillState};
-use crate::history::EventKind;
-use crate::record::{MoveReason, StartRecord};
-use crate::view::ServiceView;
 
 /// How long the next machine may be unready. The one that has just given way needs a new session first.
 const PATIENCE: Duration = Duration::from_secs(10);

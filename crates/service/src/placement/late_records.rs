@@ -7,9 +7,9 @@
 use std::time::Duration;
 
 use raft::Time;
+use status::{Queued, ServiceView};
 
 use super::Placement;
-use crate::view::{Queued, ServiceView};
 
 /// How long an entry must lack a record to count as one of a plain election.
 pub(super) const RECORD_LAG: Duration = Duration::from_secs(1);
@@ -69,13 +69,5 @@ impl Placement {
         let first = view.queue.first().filter(|first| first.has_started())?;
         let has_lasted = |seen: Unrecorded| seen.token == first.token && seen.holds_at.is_none();
         (first.has_record || self.unrecorded.is_some_and(has_lasted)).then_some(first)
-    }
-}
-
-impl ServiceView {
-    /// Whether this machine is in the queue with the record by which it is ranked.
-    pub(super) fn has_arrived(&self, machine: &str) -> bool {
-        let mut recorded = self.queue.iter().filter(|queued| queued.has_record);
-        recorded.any(|queued| queued.record.machine == machine)
     }
 }

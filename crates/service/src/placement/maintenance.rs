@@ -3,11 +3,9 @@
 use std::time::Duration;
 
 use raft::Time;
+use status::{EventKind, Health, MaintenanceRecord, ServiceView};
 
 use super::{Placement, Seat};
-use crate::history::EventKind;
-use crate::record::{Health, MaintenanceRecord};
-use crate::view::ServiceView;
 
 /// One candidate's progress with those orders.
 #[derive(Clone, Debug, Default)]

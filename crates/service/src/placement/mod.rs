@@ -14,29 +14,30 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use raft::Time;
-use replica::LeaseId;
-
-use super::back_off::{BackOff, LEAST_PROOF};
-use super::crash_loop::CrashLoops;
-use super::definition::Definition;
-use super::files::{Custody, FilesReport, LEFT_BEHIND};
-use super::lifespan::{ENDS_EARLY, Lifespan};
-use super::record::{
-    CandidateRecord, DEFAULT_PRIORITY, Fitness, Health, MaintenanceRecord, MoveReason,
-    ServiceOrder, StartRecord, one_line,
-};
-use super::view::{Queued, ServiceView};
 use chronicle::Chronicle;
 use conditions::{Conditions, Field, Source, Yielding};
 pub use conditions::{DEMOTION, Obstacle};
 use drill::Drilling;
 use late_records::{FitSince, Unrecorded};
 use maintenance::Upkeep;
+use raft::Time;
+use replica::LeaseId;
 use run::Run;
 use stalls::Stalls;
+use status::files::LEFT_BEHIND;
+use status::{
+    CandidateRecord, DEFAULT_PRIORITY, Definition, Fitness, Health, LEAST_PROOF, MaintenanceRecord,
+    MoveReason, Queued, ServiceOrder, ServiceView, StartRecord, one_line,
+};
+use status::{fitness, rank};
 pub use waits::Awaited;
 use waits::{SETTLE, Waits};
+
+use super::back_off::BackOff;
+use super::crash_loop::CrashLoops;
+use super::files::{Custody, FilesReport};
+use super::lifespan::{ENDS_EARLY, Lifespan};
+use crate::files::{bar_without_directory, custody_without_directory};
 
 mod changes;
 mod chronicle;
@@ -307,7 +308,7 @@ impl Placement {
     /// The record of the newest files that this candidate is to write for a holder that writes none.
     pub fn custody_for_holder(&self, view: &ServiceView) -> Option<Custody> {
         if self.candidacy.lacks_directory {
-            return view.custody_without_directory(self.run.and(self.token)?);
+            return custody_without_directory(view, self.run.and(self.token)?);
         }
         self.files.as_ref()?.custody_for_holder(view)
     }
@@ -546,7 +547,7 @@ impl Placement {
         let elsewhere = match &self.files {
             Some(files) => files.bar(&self.candidacy.machine, view),
             None if self.candidacy.lacks_directory && is_standby => {
-                view.bar_without_directory(&self.candidacy.machine)
+                bar_without_directory(view, &self.candidacy.machine)
             }
             None => None,
         };
@@ -751,32 +752,4 @@ impl Placement {
     fn wake_at(&mut self, at: Time) {
         self.deadline = Some(self.deadline.map_or(at, |earlier| earlier.min(at)));
     }
-}
-
-impl Queued {
-    /// Of the first entry: whether it may have started. One without a record starts as soon as it is first.
-    pub(super) fn has_started(&self) -> bool {
-        !self.has_record || self.record.health.is_some()
-    }
-}
-
-fn fitness(view: &ServiceView, record: &CandidateRecord) -> Fitness {
-    match view.drained.contains(&record.machine) {
-        true => Fitness::Unfit,
-        false => record.fitness,
-    }
-}
-
-/// A standby with a higher rank comes first.
-pub(super) fn rank(view: &ServiceView, record: &CandidateRecord) -> impl Ord + use<> {
-    let (fitness, is_target) = (fitness(view, record), view.is_target(&record.machine));
-    (
-        record.kept_token,
-        fitness,
-        view.has_last_writes(record),
-        view.is_returning(&record.machine),
-        is_target,
-        view.lapsed_token(record),
-        record.priority,
-    )
 }

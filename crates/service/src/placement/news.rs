@@ -6,8 +6,7 @@
 use std::collections::VecDeque;
 
 use raft::Time;
-
-use crate::history::{EventKind, ServiceEvent};
+use status::{EventKind, ServiceEvent};
 
 /// How many events wait to be taken. Beyond it the oldest is dropped.
 const MAX_WAITING: usize = 16;

@@ -6,10 +6,9 @@
 use std::time::Duration;
 
 use raft::Time;
+use status::ServiceView;
 
 use super::{Placement, SETTLE};
-use crate::record::CandidateRecord;
-use crate::view::ServiceView;
 
 impl Placement {
     /// The cluster has been out of reach until now, for most or all of a session that lives for `ttl`.
@@ -25,17 +24,5 @@ impl Placement {
     pub(super) fn forget_lapse(&mut self, view: &ServiceView, is_barred: bool) {
         let is_over = |token: &mut u64| is_barred || view.has_started_after(*token);
         self.lapsed_token.take_if(is_over);
-    }
-}
-
-impl ServiceView {
-    pub(super) fn lapsed_token(&self, record: &CandidateRecord) -> Option<u64> {
-        record
-            .lapsed_token
-            .filter(|token| !self.has_started_after(*token))
-    }
-
-    fn has_started_after(&self, token: u64) -> bool {
-        self.start.as_ref().is_some_and(|start| start.token > token)
     }
 }

@@ -7,13 +7,11 @@
 use std::time::Duration;
 
 use raft::Time;
+use status::{Fitness, Health, LEAST_PROOF, STABLE, ServiceView, millis};
 
 use super::{Candidacy, Placement, Source};
-use crate::back_off::{CRASHES, LEAST_PROOF, STABLE, STARTED_WELL, doubled};
-use crate::history::millis;
+use crate::back_off::{CRASHES, STARTED_WELL, doubled};
 use crate::lifespan::ENDS_EARLY;
-use crate::record::{Fitness, Health};
-use crate::view::ServiceView;
 
 /// On trial, a program gets so many times as long to get ready as it took before.
 const TRIAL_FACTOR: u32 = 5;

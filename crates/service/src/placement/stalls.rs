@@ -10,9 +10,10 @@
 use std::time::Duration;
 
 use raft::Time;
+use status::STABLE;
 
 use super::{Placement, Source};
-use crate::back_off::{CRASHES, STABLE, STARTED_WELL};
+use crate::back_off::{CRASHES, STARTED_WELL};
 
 /// This many stalls are a pattern. So are this many interruptions on a machine that stalls; otherwise it takes [`CRASHES`].
 const REPEATED: u32 = 2;

@@ -4,9 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use raft::Time;
-
-use crate::history::{EventKind, ServiceEvent};
-use crate::view::ServiceView;
+use status::{EventKind, ServiceEvent, ServiceView};
 
 /// How long a change must last to be an event. A machine seems offline between two sessions.
 const STEADY: Duration = Duration::from_secs(3);

@@ -219,7 +219,7 @@ impl Plant {
 
     /// Runs a whole drill, and returns its result.
     fn drill(&mut self) -> String {
-        let (drill, _) = self.keys.view(NAME).plan_drill(0).unwrap();
+        let (drill, _) = crate::plan_drill(&self.keys.view(NAME), 0).unwrap();
         self.put(ServiceKey::Drill.of(NAME), &drill, LeaseId::NONE);
         self.settle();
         self.run(30 * SECOND);

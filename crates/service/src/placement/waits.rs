@@ -6,10 +6,9 @@ use std::fmt;
 use std::time::Duration;
 
 use raft::Time;
+use status::{CandidateRecord, DEFAULT_PRIORITY, ServiceView, rank};
 
-use super::{Candidacy, Placement, rank};
-use crate::record::{CandidateRecord, DEFAULT_PRIORITY};
-use crate::view::ServiceView;
+use super::{Candidacy, Placement};
 
 /// How long a candidate waits for a better machine that may be starting or rejoining.
 pub(super) const SETTLE: Duration = Duration::from_secs(2);
@@ -71,7 +70,7 @@ impl Placement {
         let mut waits = [Reconfigured, Starting, FormerHolder, Rejoining].into_iter();
         waits.find_map(|awaited| {
             let until = match awaited {
-                Reconfigured => view.return_time().map(|time| self.first_since(now) + time),
+                Reconfigured => return_time(view).map(|time| self.first_since(now) + time),
                 Starting => self.expects_better(view).then_some(self.waits.settles_at),
                 FormerHolder => self.expects_holder(view).then_some(self.waits.holder_due),
                 Rejoining => rejoining(view)
@@ -118,14 +117,12 @@ impl Placement {
     }
 }
 
-impl ServiceView {
-    /// How long to wait for a holder that has announced its return with new settings, and is not back yet.
-    fn return_time(&self) -> Option<Duration> {
-        let start = self.start.as_ref()?;
-        let is_away = !self.has_arrived(&start.machine) && !self.drained.contains(&start.machine);
-        let millis = start.returns_ms.filter(|_| is_away)?;
-        Some(Duration::from_millis(millis).min(LONGEST_RETURN))
-    }
+/// How long to wait for a holder that has announced its return with new settings, and is not back yet.
+fn return_time(view: &ServiceView) -> Option<Duration> {
+    let start = view.start.as_ref()?;
+    let is_away = !view.has_arrived(&start.machine) && !view.drained.contains(&start.machine);
+    let millis = start.returns_ms.filter(|_| is_away)?;
+    Some(Duration::from_millis(millis).min(LONGEST_RETURN))
 }
 
 /// The standbys that are between two entries in the queue. One may have stepped back by mistake, for an entry whose

@@ -103,7 +103,7 @@ impl Plant {
     }
 
     pub(super) fn drill(&mut self) {
-        let planned = self.cluster.keys().view(NAME).plan_drill(0);
+        let planned = service::plan_drill(&self.cluster.keys().view(NAME), 0);
         self.trace(|_| format!("an operator orders a drill: {planned:?}"));
         if let Ok((record, revision)) = planned {
             self.cluster

@@ -6,15 +6,16 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Our own crates by directory, and which of ours each may depend on in production.
-const LAYERS: [(&str, &str, &[&str]); 19] = [
+const LAYERS: [(&str, &str, &[&str]); 20] = [
     ("raft", "raft", &[]),
     ("protocol", "protocol", &["raft"]),
     ("replica", "replica", &["protocol", "raft"]),
-    ("service", "service", &["raft", "replica"]),
+    ("status", "status", &["raft", "replica"]),
+    ("service", "service", &["raft", "replica", "status"]),
     (
         "integrations",
         "integrations",
-        &["raft", "replica", "service"],
+        &["raft", "replica", "service", "status"],
     ),
     ("store", "store", &["raft"]),
     ("mqtt", "mqtt", &[]),
@@ -27,6 +28,7 @@ const LAYERS: [(&str, &str, &[&str]); 19] = [
             "raft",
             "replica",
             "service",
+            "status",
             "store",
         ],
     ),
@@ -71,7 +73,7 @@ const LAYERS: [(&str, &str, &[&str]); 19] = [
 ];
 
 /// All that the pure crates may import from elsewhere: data and arithmetic.
-const PURE: [(&str, &[&str]); 5] = [
+const PURE: [(&str, &[&str]); 6] = [
     ("raft", &["bytes", "crc32fast", "litemap", "minicbor"]),
     (
         "protocol",
@@ -103,15 +105,19 @@ const PURE: [(&str, &[&str]); 5] = [
         ],
     ),
     (
-        "service",
+        "status",
         &[
             "base64",
             "bytes",
-            "litemap",
             "minicbor",
+            "percent-encoding",
             "serde",
             "serde_json",
         ],
+    ),
+    (
+        "service",
+        &["bytes", "litemap", "minicbor", "serde", "serde_json"],
     ),
     (
         "integrations",

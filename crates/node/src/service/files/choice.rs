@@ -4,6 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use replica::{Action, Condition, KeyRange, Target};
+use service::files::plan_choice;
 use service::files::{Choice, OwnFiles};
 use service::{Order, OrderReport, ServiceKey, ServiceView};
 use tokio::time::timeout;
@@ -83,10 +84,7 @@ impl PlannedChoice {
         wants_own: bool,
     ) -> Result<PlannedChoice> {
         let kv = cluster.kv();
-        let planned = kv
-            .known_service(service)
-            .await?
-            .plan_choice(machine, wants_own);
+        let planned = plan_choice(&kv.known_service(service).await?, machine, wants_own);
         let (choice, own) = planned.map_err(|why| refused(service, &why))?;
         let copy = download(service)?.fetch(cluster, |_| false).await?;
         let copy = copy.map(|it| {
@@ -113,9 +111,8 @@ impl PlannedChoice {
         let (kv, service, Choice { machine, keeps_own }) = (&self.kv, &*self.service, &self.choice);
         // The operator may have taken a while to confirm.
         let view = kv.known_service(service).await?;
-        let (choice, _) = view
-            .plan_choice(machine, *keeps_own)
-            .map_err(|why| refused(service, &why))?;
+        let (choice, _) =
+            plan_choice(&view, machine, *keeps_own).map_err(|why| refused(service, &why))?;
         let session = Session::begin(kv, kv.ttl_or_longer(TTL)).await?;
         let key = ServiceKey::Choice.of(service);
         let is_absent = [Condition::equal(key.clone(), Target::Created(0))];

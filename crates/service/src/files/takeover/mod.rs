@@ -15,9 +15,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use super::choice::OwnFiles;
-use super::custody::{Behind, Custody, Proof};
-use super::head::{Head, Writer};
+use status::files::{Behind, Custody, Head, OwnFiles, Proof, Writer};
+
 use super::manifest::{Content, Manifest, parent};
 
 /// How much earlier than a change its time on a file system may be.

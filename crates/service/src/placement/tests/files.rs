@@ -173,7 +173,7 @@ fn a_drill_fails_and_returns_if_the_files_did_not_arrive() {
 #[test]
 fn a_choice_is_planned_only_if_it_can_take_effect_now() {
     let plan = |plant: &Plant, machine, wants_own| {
-        let planned = plant.keys.view(NAME).plan_choice(machine, wants_own);
+        let planned = crate::files::plan_choice(&plant.keys.view(NAME), machine, wants_own);
         planned.map(|(choice, _)| (choice.machine, choice.keeps_own))
     };
     let mut plant = Plant::with_custody(None);
@@ -209,7 +209,7 @@ fn a_standby_that_lacks_code_is_unfit_but_remains_the_last_resort() {
     let mut plant = Plant::with_custody(None);
     plant.report("b", |it| it.missing_code = Some("no add-on".into()));
     assert_eq!(plant.status().standbys[0].state, StandbyState::Unfit);
-    assert!(plant.keys.view(NAME).plan_drill(0).is_err());
+    assert!(crate::plan_drill(&plant.keys.view(NAME), 0).is_err());
     plant.power_off("a");
     plant.run(60 * SECOND);
     assert_eq!(plant.status().machine.unwrap(), "b");

@@ -23,7 +23,7 @@ fn a_drill_is_a_trial_also_after_an_earlier_order() {
     let mut plant = Plant::of(&["a"]);
     plant.boot("b", |it| it.has_trial = true);
     plant.order(false, None);
-    let (drill, _) = plant.keys.view(NAME).plan_drill(0).unwrap();
+    let (drill, _) = crate::plan_drill(&plant.keys.view(NAME), 0).unwrap();
     plant.put(ServiceKey::Drill.of(NAME), &drill, LeaseId::NONE);
     plant.settle();
     assert_eq!(plant.starts, "ab");

@@ -12,7 +12,7 @@ use std::fmt;
 use replica::{NodeFacts, NodeReport, Path, Paths, Problem, Tiebreaker};
 
 use super::{ClusterFacts, Finding, Voters};
-use crate::status::{ServiceState, ServiceStatus, Standby, StandbyState};
+use crate::service::{ServiceState, ServiceStatus, Standby, StandbyState};
 
 /// Up to this number of voters, the loss of several at once is examined.
 const MAX_COMBINED: usize = 9;

@@ -16,16 +16,20 @@ use crate::history::down_in_words;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct DrillRecord {
-    pub(super) home: String,
+    /// The machine on which the drill began.
+    pub home: String,
     /// The claim under which the drill began.
-    pub(super) token: u64,
+    pub token: u64,
     /// The revision of the operator's order at that time.
-    pub(super) order_revision: u64,
-    pub(super) since_ms: u64,
+    pub order_revision: u64,
+    /// When it began, in milliseconds since 1970.
+    pub since_ms: u64,
     /// The machines that are still to run the service. The last one is the home.
-    pub(super) ahead: Vec<String>,
-    pub(super) legs: Vec<DrillLeg>,
-    pub(super) skipped: Vec<String>,
+    pub ahead: Vec<String>,
+    /// The results so far.
+    pub legs: Vec<DrillLeg>,
+    /// The standbys that could not be tried, each with the reason.
+    pub skipped: Vec<String>,
 }
 
 /// The result of a drill on one machine.
@@ -91,7 +95,7 @@ impl DrillLeg {
 
 impl DrillRecord {
     /// The record after the next machine has had its turn. A failure leaves only the way home.
-    pub(super) fn after(&self, down_ms: Option<u64>, failure: Option<String>) -> DrillRecord {
+    pub fn after(&self, down_ms: Option<u64>, failure: Option<String>) -> DrillRecord {
         let mut next = self.clone();
         let mut ahead = std::mem::take(&mut next.ahead).into_iter();
         let machine = ahead.next().unwrap_or_default();
@@ -107,7 +111,7 @@ impl DrillRecord {
     }
 
     /// The drill as operators see it. `next` is the machine whose turn it is, while it is under way.
-    pub(super) fn status(&self, next: Option<&str>) -> DrillStatus {
+    pub fn status(&self, next: Option<&str>) -> DrillStatus {
         let failure = self.legs.iter().find(|leg| leg.failure.is_some());
         let (state, text) = match (next, failure) {
             (Some(next), _) if next == self.home => {

@@ -1,7 +1,7 @@
 //! Comparing lists of patterns by their text. Two spellings of one pattern count as different, which only copies more.
 
 /// Whether the patterns `one` certainly copy every file that `other` copy.
-pub(super) fn copies_no_less(one: &[String], other: &[String]) -> bool {
+pub fn copies_no_less(one: &[String], other: &[String]) -> bool {
     match other.iter().any(|it| is_exception(it)) {
         // The order matters then.
         true => other
@@ -17,6 +17,7 @@ pub fn is_overruled(own: &[String], agreed: &[String]) -> bool {
     !copies_no_less(own, agreed)
 }
 
-pub(super) fn is_exception(pattern: &str) -> bool {
+/// Whether a pattern includes files again that an earlier one excludes.
+pub fn is_exception(pattern: &str) -> bool {
     pattern.starts_with('!')
 }

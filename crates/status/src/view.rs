@@ -112,39 +112,64 @@ impl ServiceKeys {
 #[derive(Clone, Debug, Default)]
 pub struct ServiceView {
     /// The election's queue. Its first entry holds the claim.
-    pub(super) queue: Vec<Queued>,
-    pub(super) candidates: BTreeMap<LeaseId, CandidateRecord>,
-    pub(super) machines: BTreeMap<String, Known>,
-    pub(super) drained: BTreeSet<String>,
-    pub(super) order: ServiceOrder,
-    pub(super) order_revision: u64,
-    pub(super) drill: Option<DrillRecord>,
-    pub(super) drill_revision: u64,
-    pub(super) history: HistoryHead,
-    pub(super) history_revision: u64,
-    pub(super) is_paused: bool,
+    pub queue: Vec<Queued>,
+    /// The records of the candidates that are online, by their sessions' leases.
+    pub candidates: BTreeMap<LeaseId, CandidateRecord>,
+    /// The machines that have been candidates.
+    pub machines: BTreeMap<String, Known>,
+    /// The machines that an operator has drained.
+    pub drained: BTreeSet<String>,
+    /// The operator's standing order.
+    pub order: ServiceOrder,
+    /// The revision of `order`, or 0.
+    pub order_revision: u64,
+    /// The last drill.
+    pub drill: Option<DrillRecord>,
+    /// The revision of `drill`, or 0.
+    pub drill_revision: u64,
+    /// The head of the history.
+    pub history: HistoryHead,
+    /// The revision of `history`, or 0.
+    pub history_revision: u64,
+    /// Whether an operator has paused the service.
+    pub is_paused: bool,
     /// The last order to restart, and its revision.
-    pub(super) restart: Option<(Restart, u64)>,
-    pub(super) start: Option<StartRecord>,
-    pub(super) custody: Option<Custody>,
-    pub(super) custody_revision: u64,
+    pub restart: Option<(Restart, u64)>,
+    /// How the latest holder got the service.
+    pub start: Option<StartRecord>,
+    /// The directory that has the newest files.
+    pub custody: Option<Custody>,
+    /// The revision of `custody`, or 0.
+    pub custody_revision: u64,
 }
 
 /// An entry of the election's queue.
 #[derive(Clone, Debug)]
-pub(super) struct Queued {
-    pub(super) lease: LeaseId,
-    pub(super) token: u64,
+pub struct Queued {
+    /// The lease of the candidate's session.
+    pub lease: LeaseId,
+    /// The fencing token.
+    pub token: u64,
     /// Without a record of its own, the entry has the default one.
-    pub(super) has_record: bool,
-    pub(super) record: CandidateRecord,
+    pub has_record: bool,
+    /// The candidate's record.
+    pub record: CandidateRecord,
+}
+
+impl Queued {
+    /// Of the first entry: whether it may have started. One without a record starts as soon as it is first.
+    pub fn has_started(&self) -> bool {
+        !self.has_record || self.record.health.is_some()
+    }
 }
 
 /// A machine that has been a candidate.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Known {
-    pub(super) priority: u32,
-    pub(super) revision: u64,
+pub struct Known {
+    /// Its last priority.
+    pub priority: u32,
+    /// The revision at which it last registered.
+    pub revision: u64,
 }
 
 impl ServiceView {
@@ -174,6 +199,19 @@ impl ServiceView {
         offline.into_iter().map(|(name, _)| &**name).collect()
     }
 
+    /// The machines that are both offline and drained.
+    pub fn retired(&self) -> impl Iterator<Item = &str> {
+        self.offline()
+            .into_iter()
+            .filter(|it| self.drained.contains(*it))
+    }
+
+    /// Whether this machine is in the queue with the record by which it is ranked.
+    pub fn has_arrived(&self, machine: &str) -> bool {
+        let mut recorded = self.queue.iter().filter(|queued| queued.has_record);
+        recorded.any(|queued| queued.record.machine == machine)
+    }
+
     /// Whether the queue has an entry with this token.
     pub fn has_entry(&self, token: u64) -> bool {
         self.queue.iter().any(|queued| queued.token == token)
@@ -185,7 +223,7 @@ impl ServiceView {
     }
 
     /// The drill that is under way, and the machine whose turn it is.
-    pub(super) fn drilling(&self) -> Option<(&DrillRecord, &str)> {
+    pub fn drilling(&self) -> Option<(&DrillRecord, &str)> {
         let drill = self
             .drill
             .as_ref()
@@ -193,13 +231,14 @@ impl ServiceView {
         Some((drill, drill.ahead.first()?))
     }
 
-    pub(super) fn drill_status(&self) -> Option<DrillStatus> {
+    /// The last drill as operators see it.
+    pub fn drill_status(&self) -> Option<DrillStatus> {
         let next = self.drilling().map(|(_, next)| next);
         Some(self.drill.as_ref()?.status(next))
     }
 
     /// Whether a drill, or else an operator's move, wants the service on this machine.
-    pub(super) fn is_target(&self, machine: &str) -> bool {
+    pub fn is_target(&self, machine: &str) -> bool {
         let drilled = self.drilling().map(|(_, next)| next);
         drilled.or(self.order.target.as_deref()) == Some(machine)
     }

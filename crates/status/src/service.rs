@@ -8,9 +8,9 @@ use serde::Serialize;
 use super::drill::DrillStatus;
 use super::fault::ServiceProblem;
 use super::files::{FilesBehind, FilesSetAside};
-use super::placement::rank;
 use super::record::{CandidateRecord, DEFAULT_PRIORITY, Fitness, Health, MoveReason};
 use super::view::{Queued, ServiceKeys, ServiceView};
+use crate::rank::rank;
 
 /// The location, health and standbys of a service.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -262,7 +262,8 @@ impl ServiceView {
         }
     }
 
-    pub(super) fn standbys(&self) -> Vec<Standby> {
+    /// Returns the standbys in the order in which they would take over, and then the offline machines.
+    pub fn standbys(&self) -> Vec<Standby> {
         // The record of a process that was killed lasts for a moment beside that of its successor.
         let is_queued = |machine: &str| {
             self.queue

@@ -10,7 +10,6 @@ use crate::record::MoveReason;
 /// An event in a service's history.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct ServiceEvent {
     /// The kind of event.
     pub kind: EventKind,
@@ -89,7 +88,9 @@ impl fmt::Display for EventKind {
 }
 
 impl ServiceEvent {
-    pub(crate) fn new(kind: EventKind, machine: &str, cause: Option<String>) -> ServiceEvent {
+    /// An event without a time.
+    #[doc(hidden)]
+    pub fn new(kind: EventKind, machine: &str, cause: Option<String>) -> ServiceEvent {
         ServiceEvent {
             kind,
             machine: machine.to_owned(),
@@ -105,7 +106,8 @@ impl ServiceEvent {
     }
 
     /// Sets the time from that of the monotonic clock. The wall clock may have been set in between.
-    pub(crate) fn at(self, at: Time, now: Time, wall_ms: u64) -> ServiceEvent {
+    #[doc(hidden)]
+    pub fn at(self, at: Time, now: Time, wall_ms: u64) -> ServiceEvent {
         let at_ms = wall_ms.saturating_sub(millis(now.since(at)));
         ServiceEvent {
             at_ms,
@@ -114,7 +116,9 @@ impl ServiceEvent {
         }
     }
 
-    pub(crate) fn with_text(self) -> ServiceEvent {
+    /// Fills in the description.
+    #[doc(hidden)]
+    pub fn with_text(self) -> ServiceEvent {
         let (machine, from) = (&self.machine, self.from.as_deref().unwrap_or_default());
         let what = match self.kind {
             EventKind::Moved => format!("moved from {from} to {machine}"),
@@ -140,7 +144,9 @@ impl ServiceEvent {
         }
     }
 
-    pub(crate) fn add_down_time(&mut self, recovery: &ServiceEvent) {
+    /// Adds the downtime that ended with `recovery`.
+    #[doc(hidden)]
+    pub fn add_down_time(&mut self, recovery: &ServiceEvent) {
         if let Some(down_ms) = recovery.down_ms {
             self.down_ms = Some(self.down_ms.unwrap_or(0).saturating_add(down_ms));
             self.down_is_bound |= recovery.down_is_bound;
@@ -156,7 +162,8 @@ impl ServiceEvent {
     }
 
     /// Whether a broken program causes it again and again.
-    pub(crate) fn is_of_failure(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_of_failure(&self) -> bool {
         self.kind == EventKind::Failed
             || self.kind == EventKind::Moved && self.reason == Some(MoveReason::Failed)
     }
@@ -167,14 +174,16 @@ impl ServiceEvent {
     }
 
     /// Whether the programs' last words differ only in numbers.
-    pub(crate) fn has_like_output(&self, other: &ServiceEvent) -> bool {
+    #[doc(hidden)]
+    pub fn has_like_output(&self, other: &ServiceEvent) -> bool {
         let letters =
             |it: &ServiceEvent| Some(it.output.last()?.replace(|c: char| c.is_ascii_digit(), ""));
         letters(self) == letters(other)
     }
 
     /// Whether the two differ only in their times, and in numbers of their causes: output often has a time or a pid.
-    pub(crate) fn is_like(&self, other: &ServiceEvent) -> bool {
+    #[doc(hidden)]
+    pub fn is_like(&self, other: &ServiceEvent) -> bool {
         let letters = |event: &ServiceEvent| {
             event
                 .cause
@@ -187,7 +196,8 @@ impl ServiceEvent {
     }
 }
 
-pub(crate) fn millis(time: std::time::Duration) -> u64 {
+/// Converts a time to milliseconds, saturating.
+pub fn millis(time: std::time::Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 

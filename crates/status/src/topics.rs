@@ -14,7 +14,8 @@ use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use raft::Time;
 use replica::{Name, Topics};
 use serde_json::json;
-use service::ServiceStatus;
+
+use crate::ServiceStatus;
 
 /// How long a voter is without a leader before it says `unknown`: an election takes less.
 const LEADERLESS: Duration = Duration::from_secs(3);
@@ -182,7 +183,7 @@ mod tests {
 
     use super::Knowledge::{Certain, Deferred, Ending, Lost};
     use super::*;
-    use service::ServiceView;
+    use crate::ServiceView;
 
     fn node(services: &[&str]) -> ServiceTopics {
         let name = |text| Name::new(text).expect("a name");

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use crate::fault::ServiceProblem;
 use crate::record::CandidateRecord;
-use crate::status::{ServiceState, ServiceStatus, Standby, StandbyState};
+use crate::service::{ServiceState, ServiceStatus, Standby, StandbyState};
 use crate::view::ServiceView;
 
 impl ServiceStatus {

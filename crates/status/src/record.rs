@@ -22,23 +22,23 @@ pub enum ServiceKey<'a> {
     Candidate(LeaseId),
     /// The priority of a machine that has been a candidate. It outlasts the machine.
     Machine(&'a str),
-    /// A [`Choice`](crate::files::Choice) of files, under the lease of the command that makes it.
+    /// A `Choice` of files, under the lease of the command that makes it.
     Choice,
-    /// The [`InstalledCode`](crate::files::InstalledCode) that its copy leaves out.
+    /// The `InstalledCode` that its copy leaves out.
     Code,
     /// The [`Custody`](crate::files::Custody) of its files.
     Custody,
     /// The [`DrillRecord`](crate::DrillRecord) of the last drill.
     Drill,
-    /// The [`Excludes`](crate::files::Excludes) of its files. The key begins with that of the custody: one watch has both.
+    /// The `Excludes` of its files. The key begins with that of the custody: one watch has both.
     Excludes,
     /// The [`HistoryHead`](crate::HistoryHead).
     History,
     /// The [`ServiceOrder`].
     Order,
-    /// Exists while the service is [paused](crate::Maintenance::Pause).
+    /// Exists while the service is paused.
     Pause,
-    /// The last order to [restart](crate::Maintenance::Restart).
+    /// The last order to restart.
     Restart,
     /// The [`StartRecord`] of the latest holder.
     Start,
@@ -75,7 +75,7 @@ impl<'a> ServiceKey<'a> {
     }
 
     /// Reads the part after the service's prefix.
-    pub(super) fn parse(rest: &'a str) -> Option<ServiceKey<'a>> {
+    pub fn parse(rest: &'a str) -> Option<ServiceKey<'a>> {
         match rest.split_once('/') {
             Some(("candidate", lease)) => {
                 let lease = u64::from_str_radix(lease, 16).ok()?;
@@ -126,7 +126,8 @@ pub enum Health {
 }
 
 impl Health {
-    pub(super) fn works(self) -> bool {
+    /// Whether the program runs, and no check fails.
+    pub fn works(self) -> bool {
         matches!(self, Health::Healthy | Health::Running)
     }
 }
@@ -178,55 +179,59 @@ impl MoveReason {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct CandidateRecord {
-    pub(super) machine: String,
-    pub(super) priority: u32,
-    pub(super) failback_ms: Option<u64>,
-    pub(super) fitness: Fitness,
+    /// The machine's name.
+    pub machine: String,
+    /// The highest priority runs the service.
+    pub priority: u32,
+    /// How long it must be fit before it takes the service back. With `None` it never does.
+    pub failback_ms: Option<u64>,
+    /// Whether it can run the service.
+    pub fitness: Fitness,
     /// The cause of the latest failure, or of unfitness.
-    pub(super) why: Option<String>,
+    pub why: Option<String>,
     /// The claim under which the program failed here, if it has not worked here since.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) failed_token: Option<u64>,
+    pub failed_token: Option<u64>,
     /// How long the program last took to get ready here.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) ready_ms: Option<u64>,
+    pub ready_ms: Option<u64>,
     /// Why a start would fail here.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) obstacle: Option<String>,
+    pub obstacle: Option<String>,
     /// Faults that stop nothing, such as another device with the service's address.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(super) troubles: Vec<String>,
+    pub troubles: Vec<String>,
     /// The program has no check, and is taken for a job that ends and is repeated.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub(super) is_job: bool,
+    pub is_job: bool,
     /// `None` from a program that takes part through the library.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) definition: Option<Definition>,
+    pub definition: Option<Definition>,
     /// `None` on a standby.
-    pub(super) health: Option<Health>,
+    pub health: Option<Health>,
     /// When the holder last started the program, in milliseconds since 1970.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) started_ms: Option<u64>,
+    pub started_ms: Option<u64>,
     /// The number of failures so far, by which a standby sees that the program has not worked without a break.
-    pub(super) failures: u64,
+    pub failures: u64,
     /// The holder is giving the claim up.
-    pub(super) leaving: Option<MoveReason>,
+    pub leaving: Option<MoveReason>,
     /// The token of a program that was left running when its claim ended.
-    pub(super) kept_token: Option<u64>,
+    pub kept_token: Option<u64>,
     /// The claim that ran out here in an outage, if no other machine has had the service since.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) lapsed_token: Option<u64>,
+    pub lapsed_token: Option<u64>,
     /// Why the holder's files are no longer copied.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) files_fault: Option<String>,
+    pub files_fault: Option<String>,
     /// `None` without a directory.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) files: Option<FilesRecord>,
+    pub files: Option<FilesRecord>,
     /// The crashes that it knows of. Written even if empty, because 0.6.0 takes its absence for an older release.
-    pub(super) streaks: Streaks,
+    pub streaks: Streaks,
     /// `None` for a contender in the plain election, which cannot be restarted, paused or drilled.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) maintenance: Option<MaintenanceRecord>,
+    pub maintenance: Option<MaintenanceRecord>,
 }
 
 impl Default for CandidateRecord {
@@ -284,41 +289,43 @@ pub struct FilesRecord {
 /// The part of a [`CandidateRecord`] that answers the orders to restart, pause and resume.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct MaintenanceRecord {
+pub struct MaintenanceRecord {
     /// mqraft starts the program. One that takes part through the library cannot be restarted.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub(super) is_supervised: bool,
+    pub is_supervised: bool,
+    /// The candidate has seen the order to pause.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub(super) is_paused: bool,
+    pub is_paused: bool,
     /// The program has ended, and the pause keeps it from starting.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub(super) is_idle: bool,
+    pub is_idle: bool,
     /// The program fails its check, and the pause lets it run on.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub(super) fails_check: bool,
+    pub fails_check: bool,
     /// The revision of the last order to restart that has been carried out.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) restarted: Option<u64>,
+    pub restarted: Option<u64>,
 }
 
 /// The value of [`ServiceKey::Restart`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Restart {
+pub struct Restart {
     /// The claim whose program is meant. A later holder has just started its own.
-    pub(super) token: u64,
+    pub token: u64,
 }
 
 /// The streak of each machine, by its name.
-pub(super) type Streaks = BTreeMap<String, Streak>;
+pub type Streaks = BTreeMap<String, Streak>;
 
 /// How often a machine's candidate has crashed under a claim, without a long run in between.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Streak {
-    pub(super) crashes: u32,
+pub struct Streak {
+    /// The number of crashes.
+    pub crashes: u32,
     /// The machine's claims up to this token are counted.
-    pub(super) token: u64,
+    pub token: u64,
 }
 
 /// An operator's standing order for a service.
@@ -337,23 +344,27 @@ pub struct ServiceOrder {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct StartRecord {
-    pub(super) machine: String,
-    pub(super) token: u64,
+    /// The holder's name.
+    pub machine: String,
+    /// The token of its claim.
+    pub token: u64,
     /// Milliseconds since 1970, by the holder's clock.
-    pub(super) since_ms: u64,
+    pub since_ms: u64,
     /// The holder before.
-    pub(super) from: Option<String>,
-    pub(super) reason: Option<MoveReason>,
-    pub(super) why: Option<String>,
+    pub from: Option<String>,
+    /// Why the service left the holder before.
+    pub reason: Option<MoveReason>,
+    /// The cause of that.
+    pub why: Option<String>,
     /// The holder leaves its program running in an outage.
-    pub(super) keeps_running: bool,
+    pub keeps_running: bool,
     /// The holder's configuration has changed, and its machine joins again within so many milliseconds of its end.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) returns_ms: Option<u64>,
+    pub returns_ms: Option<u64>,
 }
 
 /// Shortens an explanation to one line that fits a record.
-pub(super) fn one_line(why: &str) -> String {
+pub fn one_line(why: &str) -> String {
     let letters = why.trim().chars().take(MAX_WHY);
     letters
         .map(|letter| if letter.is_control() { ' ' } else { letter })

@@ -5,7 +5,7 @@ use replica::Problem;
 use super::{ClusterFacts, Finding};
 use crate::fault::ServiceProblem;
 use crate::files::FilesBehind;
-use crate::status::{ServiceState, ServiceStatus, Standby, StandbyState};
+use crate::service::{ServiceState, ServiceStatus, Standby, StandbyState};
 
 impl ServiceStatus {
     /// Returns the service's problems with their remedies. `now_ms` is the Unix time in

@@ -13,19 +13,19 @@
 //! request reads that prefix in full.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use bytes::Bytes;
+pub(crate) use event::down_in_words;
+pub use event::millis;
+pub use event::{EventKind, ServiceEvent};
+pub use output::{last_lines, without_colours};
 use raft::Time;
 use replica::reserved::HISTORY;
 use replica::{Action, KeyRange, KeyValue};
 use serde::{Deserialize, Serialize};
 
-use crate::back_off::{LEAST_PROOF, STABLE};
 use crate::record::{MoveReason, ServiceKey};
-pub use event::{EventKind, ServiceEvent};
-pub(crate) use event::{down_in_words, millis};
-pub(crate) use output::last_lines;
-pub use output::without_colours;
 
 mod event;
 mod output;
@@ -34,6 +34,12 @@ mod tests;
 
 /// How many events are kept for a service. The oldest is deleted for a new one.
 pub const MAX_EVENTS: u64 = 100;
+
+/// The shortest run that counts as proof that the program works.
+pub const LEAST_PROOF: Duration = Duration::from_secs(5);
+
+/// A run of this length shows that a failback has succeeded, and ends a streak of crashes.
+pub const STABLE: Duration = Duration::from_secs(10 * 60);
 
 /// How many of the newest events a note may be added to.
 const RECENT: u64 = 12;
@@ -45,12 +51,15 @@ const MAX_MACHINES: usize = 16;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Note {
     /// The token of the claim, and a count. A machine's notes have growing ids, so none is stored twice.
-    pub(crate) id: (u64, u64),
-    pub(crate) machine: String,
-    pub(crate) at: Time,
+    pub id: (u64, u64),
+    /// The machine that noted the event.
+    pub machine: String,
+    /// When it happened.
+    pub at: Time,
     /// When the machine last knew the service to work, if it is down.
-    pub(crate) down_since: Option<Time>,
-    pub(crate) event: ServiceEvent,
+    pub down_since: Option<Time>,
+    /// The event.
+    pub event: ServiceEvent,
 }
 
 /// The value of [`ServiceKey::History`].

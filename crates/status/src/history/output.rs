@@ -1,6 +1,6 @@
 //! The last lines that a program wrote to stderr before it failed.
 
-use crate::health::short_line;
+use crate::text::short_line;
 
 /// How many lines an event keeps.
 const MAX_LINES: usize = 12;
@@ -18,7 +18,7 @@ const MAX_BYTES: usize = 1024;
 ///
 /// Runtimes indent stack frames, and not the message, which may come before or after them. So indented lines are left
 /// out first, from the middle of their blocks.
-pub(crate) fn last_lines(output: &str) -> Vec<String> {
+pub fn last_lines(output: &str) -> Vec<String> {
     let plain = without_colours(output);
     let all: Vec<&str> = plain
         .rsplit(['\n', '\r'])

@@ -1,6 +1,6 @@
 //! The fault of a service, in words.
 
-use super::status::{ServiceState, ServiceStatus, Standby, StandbyState};
+use crate::service::{ServiceState, ServiceStatus, Standby, StandbyState};
 
 impl ServiceStatus {
     /// What is wrong, as a clause that follows the service's name. `None` unless the state
@@ -108,7 +108,9 @@ impl Standby {
         }
     }
 
-    pub(crate) fn is_ready(&self) -> bool {
+    /// Whether nothing is known against this standby.
+    #[doc(hidden)]
+    pub fn is_ready(&self) -> bool {
         self.state == StandbyState::Ready
     }
 

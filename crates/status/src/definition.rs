@@ -46,7 +46,7 @@ impl Definition {
     }
 
     /// The keys in which the two differ.
-    pub(crate) fn differences<'a>(&'a self, other: &Definition) -> Vec<&'a str> {
+    pub fn differences<'a>(&'a self, other: &Definition) -> Vec<&'a str> {
         let differs = |key: &String, ours: &[String]| {
             other
                 .0

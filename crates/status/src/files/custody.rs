@@ -99,7 +99,7 @@ impl Custody {
     }
 
     /// Whether another machine has stored a copy since: one of an earlier version, which knows no such record.
-    pub(super) fn is_overtaken_by(&self, head: &Head) -> bool {
+    pub fn is_overtaken_by(&self, head: &Head) -> bool {
         self.directory != 0
             && head.writer.machine != self.machine
             && head.writer.taken_ns != self.base_ns

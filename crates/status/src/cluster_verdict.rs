@@ -14,13 +14,12 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use replica::{ConsumerStatus, NodeFacts, NodeStatus, Problem, Prospects, Replica};
-
-use crate::status::ServiceStatus;
-use survival::Site;
-
 pub use remedy::{ago, for_shell};
+use replica::{ConsumerStatus, NodeFacts, NodeStatus, Problem, Prospects, Replica};
+use survival::Site;
 pub use survival::Survival;
+
+use crate::service::ServiceStatus;
 
 /// What is known about a cluster at one moment.
 #[derive(Clone, Debug, Default)]

@@ -1,7 +1,8 @@
 //! A service's files as operators see them.
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
+use super::custody::{Behind, Custody};
 use crate::record::{CandidateRecord, FilesRecord};
 use crate::view::ServiceView;
 
@@ -31,8 +32,20 @@ pub struct FilesSetAside {
     pub count: usize,
 }
 
+/// A summary of the files that only a standby has.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct OwnFiles {
+    /// Their total size.
+    pub bytes: u64,
+    /// The latest modification time, in milliseconds since 1970.
+    pub modified_ms: u64,
+    /// Whether the standby is unfit until an operator chooses.
+    pub awaits_choice: bool,
+}
+
 /// The trouble of a standby whose files are newer than the ones that the service went on with.
-pub(crate) const LEFT_BEHIND: &str = "newer files were left behind in its sync-dir, and the service went on without them: copy what you need to the active machine, then delete .mqraft/stored in that directory";
+pub const LEFT_BEHIND: &str = "newer files were left behind in its sync-dir, and the service went on without them: copy what you need to the active machine, then delete .mqraft/stored in that directory";
 
 impl CandidateRecord {
     /// The finding that the holder's directory has never had a file, with the remedy.
@@ -45,6 +58,40 @@ impl CandidateRecord {
 }
 
 impl ServiceView {
+    /// The record of the newest files, and the revision at which it was written; 0 if there is none.
+    pub fn custody(&self) -> (Option<&Custody>, u64) {
+        (self.custody.as_ref(), self.custody_revision)
+    }
+
+    /// Why the stored copy is outdated, if it is.
+    pub fn behind(&self) -> Option<&Behind> {
+        self.custody.as_ref()?.behind.as_ref()
+    }
+
+    /// The machine that alone may have the service.
+    pub fn pinned(&self) -> Option<&str> {
+        self.custody.as_ref()?.pins()
+    }
+
+    /// Whether this machine ran the service last, and did not hand its files over.
+    pub fn was_interrupted(&self, machine: &str) -> bool {
+        self.custody
+            .as_ref()
+            .is_some_and(|it| it.is_open && it.machine == machine)
+    }
+
+    /// Whether a candidate may have writes that the copy lacks. It comes first, so that an outage loses none.
+    pub(crate) fn has_last_writes(&self, record: &CandidateRecord) -> bool {
+        let files = record.files.as_ref();
+        files.is_some_and(|files| files.is_ahead || self.was_interrupted(&record.machine))
+    }
+
+    /// The files that only this standby has.
+    pub fn own_files(&self, machine: &str) -> Option<OwnFiles> {
+        self.files_records()
+            .find_map(|(name, it)| it.own_files.filter(|_| name == machine))
+    }
+
     pub(crate) fn files_behind(&self) -> Option<FilesBehind> {
         let (custody, behind) = (self.custody.as_ref()?, self.behind()?);
         // The service has been started without a directory since.
@@ -95,7 +142,8 @@ impl ServiceView {
         self.files_records().filter_map(of).collect()
     }
 
-    pub(super) fn files_records(&self) -> impl Iterator<Item = (&str, &FilesRecord)> {
+    /// The machines that have a directory, each with its record.
+    pub fn files_records(&self) -> impl Iterator<Item = (&str, &FilesRecord)> {
         let records = self.candidates.values();
         records.filter_map(|record| Some((&*record.machine, record.files.as_ref()?)))
     }

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use minicbor::{Decode, Encode};
 use replica::{FILES, KeyRange};
 
-use super::manifest::ChunkId;
-use super::patterns::copies_no_less;
+use super::chunk::ChunkId;
+use super::patterns::{copies_no_less, is_exception};
 
 /// How many earlier writers a head remembers.
 const MAX_EARLIER: usize = 8;
@@ -79,7 +79,7 @@ pub struct Writer {
     /// The patterns of the files that were left out.
     #[n(4)]
     pub exclude: Vec<String>,
-    /// The [`Manifest::digest`](super::Manifest::digest) of its last copy. An earlier version writes and keeps none.
+    /// The digest of the manifest of its last copy. An earlier version writes and keeps none.
     #[n(5)]
     pub digest: Option<ChunkId>,
 }
@@ -123,6 +123,23 @@ impl Head {
         for writer in self.earlier.iter_mut().chain([&mut self.writer]) {
             (writer.marker_ns, writer.digest) = (0, None);
         }
+    }
+
+    /// The patterns of the files about which this copy says nothing to `machine`, so that a restore leaves them alone.
+    ///
+    /// Beside its own, these are the patterns that were removed since that machine ran the service: their files are
+    /// missing because they were never stored. That ends if the copy `has_match`, since files of two machines must not mix.
+    pub fn left_out_for(&self, machine: &str, has_match: impl Fn(&str) -> bool) -> Vec<String> {
+        let now = &self.writer.exclude;
+        let own = self.earlier.iter().filter(|it| it.machine == machine);
+        let mut removed: Vec<_> = own
+            .flat_map(|it| &it.exclude)
+            .filter(|it| !now.contains(it) && (is_exception(it) || !has_match(it)))
+            .collect();
+        if removed.iter().all(|it| is_exception(it)) {
+            removed.clear();
+        }
+        removed.into_iter().chain(now).cloned().collect()
     }
 
     /// The value of its key: CBOR.

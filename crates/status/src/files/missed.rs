@@ -52,7 +52,7 @@ fn copied_ms(store: &Store, service: &str) -> Option<u64> {
 
 impl Custody {
     /// The record that leaves the service to `peer`; `None` if it waits for a machine already, or has no directory.
-    pub(super) fn left_to(self, peer: &str, copied_ms: Option<u64>) -> Option<Custody> {
+    pub fn left_to(self, peer: &str, copied_ms: Option<u64>) -> Option<Custody> {
         if self.is_unsynced || self.pins().is_some() {
             return None;
         }
