@@ -4,9 +4,11 @@ use std::sync::Arc;
 
 use raft_over_mqtt::__private::{Data, Outage, Queue};
 use raft_over_mqtt::Error;
-use raft_over_mqtt::coordination::{Contender, Held, Progress};
+use raft_over_mqtt::coordination::Progress;
 use raft_over_mqtt::kv::{KeyRange, Kv};
-use raft_over_mqtt::service::{Candidacy, Candidate, DEFAULT_PRIORITY};
+use raft_over_mqtt::service::{
+    Candidacy, Candidate, DEFAULT_PRIORITY, ServiceClaim, ServiceContender,
+};
 use serde::Deserialize;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
@@ -70,10 +72,10 @@ pub(crate) type Warn<'a> = &'a (dyn Fn(Failure) + Sync);
 /// Waits until the election is won. While the program hangs it stays out of the queue. With `client` it outlasts all
 /// transient failures and warns of them.
 pub(crate) async fn stand(
-    mut contender: Contender,
+    mut contender: ServiceContender,
     stall: &Stall,
     client: Option<(&Access, Warn<'_>)>,
-) -> Result<Held, Failure> {
+) -> Result<ServiceClaim, Failure> {
     loop {
         stall.ended().await;
         let winning = async {
@@ -90,13 +92,13 @@ pub(crate) async fn stand(
     }
 }
 
-/// [`Contender::next`] for a client, which has no log that would say why it never wins. Each reason is reported once
+/// [`ServiceContender::next`] for a client, which has no log that would say why it never wins. Each reason is reported once
 /// for an outage, and then rarely.
 async fn next_with_warnings(
-    contender: &mut Contender,
+    contender: &mut ServiceContender,
     access: &Access,
     warn: Warn<'_>,
-) -> Result<Held, Failure> {
+) -> Result<ServiceClaim, Failure> {
     let mut outage = Outage::default();
     loop {
         let step = match contender.step().await {

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use raft_over_mqtt::__private::Running;
 use raft_over_mqtt::coordination::Held;
-use raft_over_mqtt::service::Candidate;
+use raft_over_mqtt::service::{Candidate, ServiceClaim};
 use raft_over_mqtt::{Error, Leadership};
 use tokio::sync::{oneshot, watch};
 use tokio::time::timeout;
@@ -54,7 +54,7 @@ impl Holding for Leadership {
     }
 }
 
-impl Holding for Held {
+impl Holding for ServiceClaim {
     fn is_held(&self) -> bool {
         Held::is_held(self)
     }
@@ -76,7 +76,7 @@ impl Claim {
 
     /// Once `hung` ends, the place is given up without waiting for the program.
     pub(crate) fn on_place(
-        held: Held,
+        held: ServiceClaim,
         mut turn: Option<Turn>,
         notice: Notice,
         hung: impl Future<Output = ()> + Send + 'static,

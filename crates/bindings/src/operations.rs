@@ -248,7 +248,10 @@ async fn perform(
                 }
             };
             return Ok(match notice.unless_given(taking).await? {
-                Some(held) => claimed(Claim::on_place(held, None, notice, pending()), number),
+                Some(held) => claimed(
+                    Claim::on_place(held.into(), None, notice, pending()),
+                    number,
+                ),
                 None => (Answer::Nothing, None),
             });
         }
@@ -274,10 +277,13 @@ async fn perform(
             let client = (patient && access.is_client()).then_some((&*access, warn));
             let standing = async move {
                 let mut turn = None;
-                if let Some(candidate) = candidate {
-                    let turn = turn.insert(handles.entrant(candidate)?.turn().await);
-                    contender = contender.as_candidate(&turn.candidate);
-                }
+                let contender = match candidate {
+                    Some(candidate) => {
+                        let turn = turn.insert(handles.entrant(candidate)?.turn().await);
+                        contender.as_candidate(&turn.candidate)
+                    }
+                    None => contender.into(),
+                };
                 Ok((stand(contender, &stall, client).await?, turn))
             };
             let (held, turn) = notice.unless_given(standing).await?;

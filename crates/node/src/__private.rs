@@ -1,10 +1,11 @@
 //! Internals that `mqraft` and the packages need. These paths may change in any release.
 
 pub use ::integrations::{Data, MAX_REQUEST as MAX_JSON_REQUEST, TransactionDocument};
-pub use ::service::{CheckRules, SERVICES, Tally};
+#[cfg(feature = "services")]
+pub use ::service::{CheckRules, Tally};
 pub use mqtt::input;
 pub use replica::{Excess, KEEP_SESSIONS, Queue, Survey, reserved, utc};
-pub use status::short_line;
+pub use status::{SERVICES, short_line};
 pub use store::leave_to_owner;
 pub use tokio::sync::watch;
 
@@ -29,6 +30,7 @@ pub use crate::runtime::fence::fence_process_group;
 pub use crate::runtime::system_state::is_stopping as is_system_stopping;
 #[cfg(all(unix, feature = "sync-dir"))]
 pub use crate::service::files::{Pause, PlannedChoice, Program, mark_added, size_warning};
+#[cfg(feature = "services")]
 pub use crate::service::resources::ServiceResources;
 pub use crate::terms::{Language, in_own_terms};
 

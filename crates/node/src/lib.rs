@@ -52,9 +52,10 @@
 //!
 //! | Feature | Adds |
 //! |---|---|
+//! | `services` (default) | the module `service`, with failover by priority and health |
 //! | `testing` | the module `testing`, with a cluster for unit tests; implies `broker` |
 //! | `broker` | the module `broker`, with an MQTT broker inside the process |
-//! | `sync-dir` | `service::SyncedDir`, a directory that moves with its service (Unix only) |
+//! | `sync-dir` | `service::SyncedDir`, a directory that moves with its service (Unix only); implies `services` |
 //!
 //! Paths such as `docs/cli.md` refer to the manual in this crate's repository.
 
@@ -84,6 +85,7 @@ pub mod error;
 pub mod kv;
 pub mod messaging;
 pub mod presence;
+#[cfg(feature = "services")]
 pub mod service;
 pub mod state_machine;
 #[cfg(feature = "testing")]

@@ -2,13 +2,16 @@
 
 use std::time::Duration;
 
+use replica::KeyRange;
 use replica::{Availability, ConsumerStatus};
 use status::{ClusterVerdict, Level};
+use status::{ServiceKeys, ServiceStatus};
 
 use crate::clock;
 use crate::error::Result;
 use crate::handle::node::RaftNode;
 use crate::handle::work_monitor::wall_clock;
+use crate::state::kv::Kv;
 
 /// How long the leader may take to list the services, unless the link is slow.
 const SERVICES_TIMEOUT: Duration = Duration::from_secs(2);
@@ -57,7 +60,7 @@ impl RaftNode {
         let now_ms = wall_clock().as_millis() as u64;
         if facts.verdict(now_ms).level != Level::Down {
             let kv = self.kv().with_timeout_or_longer(SERVICES_TIMEOUT);
-            facts.services = kv.services().await.ok();
+            facts.services = kv.read_services().await.ok();
         }
         let verdict = facts.verdict(now_ms);
         let (work, now) = (self.shared().work(), clock::now());
@@ -67,5 +70,19 @@ impl RaftNode {
             is_node_ok: work.availability(now) <= Availability::BackingOff
                 && !work.summary(now).has_stopped_consumer(now),
         })
+    }
+}
+
+impl Kv {
+    /// Reads the status of all services. Every node can do that, also without the feature `services`.
+    pub(crate) async fn read_services(&self) -> Result<Vec<ServiceStatus>> {
+        let prefixes = ServiceKeys::prefixes(None);
+        let [queue, records, drains] = prefixes.clone().map(|it| self.list(KeyRange::Prefix(it)));
+        let lists = tokio::try_join!(queue, records, drains)?;
+        let mut keys = ServiceKeys::default();
+        for (prefix, list) in prefixes.iter().zip(<[_; 3]>::from(lists)) {
+            keys.replace(prefix, list.pairs);
+        }
+        Ok(keys.statuses())
     }
 }

@@ -9,7 +9,6 @@ use replica::Failover;
 use crate::error::{Error, Result};
 use crate::recipes::lock::Held;
 use crate::recipes::session::{RENEWALS, Session};
-use crate::service::candidate::Candidate;
 use crate::state::kv::Kv;
 
 /// The pause after an attempt that failed.
@@ -66,10 +65,9 @@ pub enum Claim {
 pub struct Contender {
     kv: Kv,
     claim: Claim,
-    ttl: Duration,
+    pub(crate) ttl: Duration,
     ttl_follows_link: bool,
     renewals: u32,
-    candidate: Option<Candidate>,
     /// Whether `next` retries after transient errors.
     retries: bool,
     /// The session of the present attempt, before it has joined the queue.
@@ -80,11 +78,11 @@ pub struct Contender {
 
 /// The result of one [`Contender::step`].
 #[derive(Debug)]
-pub enum Progress {
+pub enum Progress<H = Held> {
     /// An attempt has begun under this session. The next step joins the queue.
     Begun(Session),
     /// The claim is held.
-    Held(Held),
+    Held(H),
     /// Others hold the claim. Only [`Contender::try_step`] returns this.
     Occupied,
 }
@@ -110,14 +108,6 @@ impl Contender {
         }
     }
 
-    /// Makes the election a [service](crate::service), whose winner depends on priorities, health and an operator's
-    /// orders. This affects neither locks nor [`try_step`](Self::try_step).
-    #[must_use]
-    pub fn as_candidate(self, candidate: &Candidate) -> Contender {
-        let candidate = Some(candidate.clone());
-        Contender { candidate, ..self }
-    }
-
     /// Sets the number of renewals per TTL, from 3 to 20. More renewals survive a longer outage, but cost more
     /// messages.
     ///
@@ -126,11 +116,6 @@ impl Contender {
     pub fn with_renewals(self, renewals: u32) -> Contender {
         let renewals = renewals.clamp(RENEWALS, MAX_RENEWALS);
         Contender { renewals, ..self }
-    }
-
-    /// Sets the TTL of future sessions.
-    pub fn set_ttl(&mut self, ttl: Duration) {
-        self.ttl = ttl;
     }
 
     /// Waits until the claim is held, and joins the queue again after an outage.
@@ -145,11 +130,15 @@ impl Contender {
             match self.step().await {
                 Ok(Progress::Held(held)) => return Ok(held),
                 Ok(_) => {}
-                Err(Error::NoSuchLease) => self.retries = true,
-                Err(error) if self.retries && error.is_transient() => {}
-                Err(error) => return Err(error),
+                Err(error) => self.ignore_transient(error)?,
             }
         }
+    }
+
+    /// Returns the error of a step, unless `next` is to try again after it.
+    pub(crate) fn ignore_transient(&mut self, error: Error) -> Result<()> {
+        self.retries |= matches!(error, Error::NoSuchLease);
+        (self.retries && error.is_transient()).ok_or(error)
     }
 
     /// Performs one step of [`next`](Self::next), for callers that report progress: it either begins a session or waits
@@ -158,7 +147,8 @@ impl Contender {
     /// # Errors
     /// Returns the reason why this attempt failed. The next step starts another attempt after a pause.
     pub async fn step(&mut self) -> Result<Progress> {
-        self.advance(true).await
+        self.advance(async |session, claim| session.claim(&claim, true).await)
+            .await
     }
 
     /// Like [`step`](Self::step), but does not wait for other holders.
@@ -166,23 +156,25 @@ impl Contender {
     /// # Errors
     /// See [`Contender::step`].
     pub async fn try_step(&mut self) -> Result<Progress> {
-        self.advance(false).await
+        self.advance(async |session, claim| session.claim(&claim, false).await)
+            .await
     }
 
-    async fn advance(&mut self, waits: bool) -> Result<Progress> {
+    /// Begins a session, or passes the one that has begun to `acquire`.
+    pub(crate) async fn advance<H, F>(
+        &mut self,
+        acquire: impl FnOnce(Session, Claim) -> F,
+    ) -> Result<Progress<H>>
+    where
+        F: Future<Output = Result<Option<H>>>,
+    {
         if self.has_failed {
             tokio::time::sleep(PAUSE).await;
         }
         let progress = match self.session.take() {
             None => self.begin().await.map(Progress::Begun),
             Some(session) => {
-                let held = match (&self.claim, &self.candidate) {
-                    (Claim::Election { name, value }, Some(candidate)) if waits => session
-                        .stand(candidate, name, value.clone())
-                        .await
-                        .map(Some),
-                    _ => session.claim(&self.claim, waits).await,
-                };
+                let held = acquire(session, self.claim.clone()).await;
                 held.map(|held| held.map_or(Progress::Occupied, Progress::Held))
             }
         };
@@ -207,7 +199,7 @@ impl Contender {
 }
 
 impl Session {
-    async fn claim(&self, claim: &Claim, waits: bool) -> Result<Option<Held>> {
+    pub(crate) async fn claim(&self, claim: &Claim, waits: bool) -> Result<Option<Held>> {
         match (claim, waits) {
             (Claim::Lock { name, permits }, true) => self.semaphore(name, *permits).await.map(Some),
             (Claim::Lock { name, permits }, false) => self.try_semaphore(name, *permits).await,
@@ -264,41 +256,6 @@ impl Kv {
             .await
     }
 
-    /// Like [`Kv::while_elected`], but as a [`Candidate`] of a service.
-    ///
-    /// The future is also dropped when the candidate has to give way, before its successor starts. Work that fails
-    /// should call [`Candidate::crashed`] before it returns, so that the service does not fail back into a crash loop.
-    ///
-    /// ```no_run
-    /// use raft_over_mqtt::service::{Candidacy, Candidate};
-    ///
-    /// # async fn collect() {}
-    /// # async fn example(kv: raft_over_mqtt::kv::Kv) -> raft_over_mqtt::Result<()> {
-    /// let mut candidacy = Candidacy::new("gw-1");
-    /// candidacy.priority = 150;
-    /// let candidate = Candidate::new(candidacy); // a clone can call `set_unfit` or `step_down`
-    /// kv.while_elected_as("collector", &candidate, kv.election_ttl(), |_| collect()).await
-    /// # }
-    /// ```
-    ///
-    /// # Errors
-    /// See [`Kv::while_elected`].
-    pub async fn while_elected_as<F, W, T>(
-        &self,
-        name: &str,
-        candidate: &Candidate,
-        ttl: Duration,
-        work: F,
-    ) -> Result<T>
-    where
-        F: FnMut(Arc<Held>) -> W,
-        W: Future<Output = T>,
-    {
-        let (name, value) = (name.to_owned(), candidate.machine().into());
-        let contender = self.contend(Claim::Election { name, value }, ttl);
-        contender.as_candidate(candidate).while_held(work).await
-    }
-
     /// Returns the TTL with which an election fails over within the failover time of this
     /// [node](crate::NodeBuilder::failover) or [client](crate::Mqtt::failover). Without a failover time, it is 5 s.
     pub fn election_ttl(&self) -> Duration {
@@ -317,7 +274,6 @@ impl Kv {
             ttl,
             ttl_follows_link: false,
             renewals,
-            candidate: None,
             retries: true,
             session: None,
             has_failed: false,
@@ -333,33 +289,17 @@ impl Contender {
     ) -> Result<W::Output> {
         loop {
             let held = Arc::new(self.next().await?);
-            let _on_panic = self.candidate.as_ref().map(CrashOnPanic);
             let working = work(Arc::clone(&held));
             let done = tokio::select! {
                 biased;
                 () = held.lost() => None,
                 done = working => Some(done),
             };
-            if let (Some(candidate), Some(_)) = (&self.candidate, &done) {
-                candidate.shut_down().await;
-            }
             // A lease that cannot be revoked now expires.
             let _ = held.session().end().await;
             if let Some(done) = done {
                 return Ok(done);
             }
-        }
-    }
-}
-
-/// Counts a panic of the work as a crash. A candidate that outlives it would else take it for a lost link.
-struct CrashOnPanic<'a>(&'a Candidate);
-
-impl Drop for CrashOnPanic<'_> {
-    fn drop(&mut self) {
-        if std::thread::panicking() {
-            self.0.crashed("its work panicked");
-            drop(self.0.shut_down());
         }
     }
 }

@@ -14,6 +14,7 @@ use tokio::sync::{oneshot, watch};
 use tokio::task::JoinSet;
 
 use super::candidate::{Candidate, Shared};
+use super::contender::{PlacementTask, ServiceClaim};
 use super::feed::Feed;
 use super::reserver::Reserver;
 use super::{history, replace_record, to_json, wall_ms};
@@ -46,7 +47,7 @@ impl Session {
         candidate: &Candidate,
         name: &str,
         value: Bytes,
-    ) -> Result<Held> {
+    ) -> Result<ServiceClaim> {
         let queue = Queue::Election.prefix(name).map_err(Error::Refused)?;
         let feed = Feed::open(self.kv(), Some(name)).await?;
         candidate
@@ -82,7 +83,11 @@ impl Session {
         let mut task = JoinSet::new();
         task.spawn(boxed(candidate_task.run()));
         let held = winning.await.map_err(|_| Error::Closed)??;
-        Ok(held.of_service(task, reason))
+        let placement = Some(PlacementTask {
+            _task: task,
+            dismissal: reason,
+        });
+        Ok(ServiceClaim { held, placement })
     }
 }
 

@@ -25,6 +25,7 @@
 //
 // - `feed`: a copy of the keys that concern services, kept current;
 // - `candidate`: the handle by which a program takes part, and tells how it is;
+// - `contender`: waiting for a service, and holding it;
 // - `candidate_task`: the task that carries out a candidate's decisions under one session;
 // - `reserver`: the keys by which it reserves its address, unit, container or directory;
 // - `resources`: reading the addresses and the age of the files;
@@ -42,6 +43,7 @@ pub(crate) mod order;
 
 pub(crate) mod candidate;
 mod candidate_task;
+mod contender;
 pub(crate) mod departure;
 pub(crate) mod drill;
 mod feed;
@@ -64,6 +66,7 @@ use bytes::Bytes;
 use replica::{Action, Condition, Target};
 
 pub use self::candidate::Candidate;
+pub use self::contender::{ServiceClaim, ServiceContender};
 pub use self::departure::Departure;
 pub use self::drill::GivenDrill;
 #[cfg(all(unix, feature = "sync-dir"))]

@@ -50,7 +50,7 @@ impl Kv {
     /// # Errors
     /// See [`Kv::get`].
     pub async fn services(&self) -> Result<Vec<ServiceStatus>> {
-        Ok(self.watch_services().await?.list())
+        self.read_services().await
     }
 
     /// Returns the status of one service, or `None` if it does not exist.

@@ -136,6 +136,27 @@ async fn a_node_without_services_keeps_a_cluster_in_which_its_peers_service_is_s
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_dismissed_holder_keeps_the_claim_until_it_releases_it() {
+    let cluster = TestCluster::start(["gw-1"]).await;
+    let kv = cluster.node("gw-1").kv();
+    let [a, b] = ["a", "b"].map(|machine| Candidate::new(Candidacy::new(machine)));
+    let [mut first, mut second] =
+        [&a, &b].map(|it| kv.contend(election("pump"), SOON).as_candidate(it));
+    let claim = within(SOON, first.next()).await.expect("a win");
+    let successor = tokio::spawn(async move { second.next().await });
+
+    a.set_unfit(Some("no adapter"));
+    within(SOON, claim.lost()).await;
+    tokio::time::sleep(3 * SOON).await;
+    assert!(claim.is_held() && !successor.is_finished());
+
+    let token = claim.token();
+    claim.release().await.expect("a leader");
+    let next = within(SOON, successor).await.expect("no panic");
+    assert!(next.expect("a win").token() > token);
+}
+
 fn election(name: &str) -> Claim {
     Claim::Election {
         name: name.into(),

@@ -3,9 +3,9 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use raft_over_mqtt::Error;
-use raft_over_mqtt::coordination::{Held, LockToken, Time};
+use raft_over_mqtt::coordination::{LockToken, Time};
 use raft_over_mqtt::kv::Kv;
-use raft_over_mqtt::service::{Candidate, MoveReason};
+use raft_over_mqtt::service::{Candidate, MoveReason, ServiceClaim};
 use service::{GRACE, Grant, Input, Timing};
 
 use super::{ReceiverGone, Task};
@@ -17,7 +17,7 @@ use crate::service::settings::{Settings, Wanted};
 
 impl Task {
     /// Tells the supervisor how long the claim lasts, until it is lost.
-    pub(super) async fn hold(&self, held: &Held) -> Result<(), ReceiverGone> {
+    pub(super) async fn hold(&self, held: &ServiceClaim) -> Result<(), ReceiverGone> {
         let mut changes = held.session().watch_until();
         let taken_away = async {
             match self.settings.claim {
@@ -114,7 +114,11 @@ impl Task {
     }
 
     /// Returns when the holder of a service was asked to give way, and the supervisor has ended its program.
-    async fn give_way(&self, held: &Held, is_leaving: &AtomicBool) -> Result<(), ReceiverGone> {
+    async fn give_way(
+        &self,
+        held: &ServiceClaim,
+        is_leaving: &AtomicBool,
+    ) -> Result<(), ReceiverGone> {
         let mut vacated = self.vacated.clone();
         let reason = held.dismissed().await;
         is_leaving.store(true, Ordering::Relaxed);
@@ -143,7 +147,7 @@ impl Task {
 
     /// Whether a renewal came too late for the claim that lasted `until`, and the next ones would too: the link has
     /// become slow since the session began. A new session gets a longer time to live.
-    fn is_outgrown(&self, held: &Held, until: Time) -> bool {
+    fn is_outgrown(&self, held: &ServiceClaim, until: Time) -> bool {
         let ttl = held.session().ttl();
         let timing = Timing { ttl, ..self.timing };
         let is_late = raft_over_mqtt::coordination::now() >= timing.limits(until).term_at;

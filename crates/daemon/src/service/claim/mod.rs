@@ -1,6 +1,6 @@
 //! Acquires and holds the *claim*: the election or lock that allows the program to run.
 //!
-//! The library's [`Contender`] joins the queue, with a new session each time. This module reports
+//! The library's [`ServiceContender`] joins the queue, with a new session each time. This module reports
 //! its progress to the supervisor and the log. A machine that gives up leaves the queue at once,
 //! and one that crashes leaves when its session expires.
 //!
@@ -16,9 +16,9 @@ use std::time::Duration;
 
 use raft_over_mqtt::__private::Outage;
 use raft_over_mqtt::config::Timeout;
-use raft_over_mqtt::coordination::{Contender, Held, Progress, Session};
+use raft_over_mqtt::coordination::{Progress, Session};
 use raft_over_mqtt::kv::Kv;
-use raft_over_mqtt::service::Candidate;
+use raft_over_mqtt::service::{Candidate, ServiceClaim, ServiceContender};
 use raft_over_mqtt::{Error, ErrorKind};
 use service::{Input, Timing};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -200,13 +200,13 @@ impl Task {
             .is_some_and(|it| it.state().is_kept())
     }
 
-    fn contender(&self) -> Contender {
+    fn contender(&self) -> ServiceContender {
         let contender = self.kv.contend(self.settings.to_claim(), self.ttl());
         match &self.candidate {
             Some(candidate) => contender
-                .as_candidate(candidate)
-                .with_renewals(self.timing.renewals),
-            None => contender,
+                .with_renewals(self.timing.renewals)
+                .as_candidate(candidate),
+            None => contender.into(),
         }
     }
 
@@ -251,7 +251,10 @@ impl Task {
     }
 
     /// One attempt, during which the present holders are logged. `None`: others hold the lock of `--no-wait`.
-    async fn take(&mut self, contender: &mut Contender) -> Result<Option<Held>, Error> {
+    async fn take(
+        &mut self,
+        contender: &mut ServiceContender,
+    ) -> Result<Option<ServiceClaim>, Error> {
         self.check_ttl();
         contender.set_ttl(self.ttl());
         let Settings { claim, name, .. } = &self.settings;

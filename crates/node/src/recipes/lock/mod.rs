@@ -18,9 +18,8 @@ use bytes::Bytes;
 use mqtt::rt;
 use raft::Time;
 use replica::{Condition, KeyEvent, KeyRange, Queue, Target};
-use service::MoveReason;
 use tokio::sync::watch;
-use tokio::task::{JoinHandle, JoinSet};
+use tokio::task::JoinHandle;
 
 pub use self::fence::Fence;
 pub(crate) use self::queue::late_after;
@@ -68,8 +67,6 @@ pub struct Held {
     /// The key was removed from outside, as an operator can.
     removed: watch::Receiver<bool>,
     looker: JoinHandle<()>,
-    /// Of a service: the task that follows its rules, and the request to give way.
-    service: Option<(JoinSet<()>, watch::Receiver<Option<MoveReason>>)>,
 }
 
 impl Held {
@@ -85,7 +82,6 @@ impl Held {
             entry: place.entry,
             removed,
             looker: rt::spawn(boxed(looking)),
-            service: None,
         }
     }
 
@@ -95,16 +91,6 @@ impl Held {
             session: self.session().clone(),
             condition: Condition::equal(self.entry.key.clone(), Target::Created(self.token.0)),
         }
-    }
-
-    /// Makes it the claim of a service, whose task ends with it.
-    pub(crate) fn of_service(
-        mut self,
-        task: JoinSet<()>,
-        dismissal: watch::Receiver<Option<MoveReason>>,
-    ) -> Held {
-        self.service = Some((task, dismissal));
-        self
     }
 
     /// Holds the place if it is among the first `permits`, and else leaves the queue.
@@ -145,34 +131,9 @@ impl Held {
         self.until().is_some()
     }
 
-    /// Waits until the protected work must stop, because the claim has [ended](Held::ended) or the holder of a service
-    /// is [dismissed](Held::dismissed).
+    /// Waits until the protected work must stop, because the session has ended or another client has deleted the
+    /// claim's key.
     pub async fn lost(&self) {
-        tokio::select! {
-            () = self.ended() => {}
-            _ = self.dismissed() => {}
-        }
-    }
-
-    /// Waits until the holder of a service is asked to give way. For a lock or a plain election, this never returns.
-    ///
-    /// The claim stays valid until it is released or dropped, so the work can stop cleanly.
-    pub async fn dismissed(&self) -> MoveReason {
-        if let Some((_, dismissal)) = &self.service
-            && let Ok(Some(reason)) = dismissal
-                .clone()
-                .wait_for(Option::is_some)
-                .await
-                .map(|reason| *reason)
-        {
-            return reason;
-        }
-        std::future::pending().await
-    }
-
-    /// Waits until the claim is no longer guaranteed, because its session has ended or another client has deleted its
-    /// key.
-    pub async fn ended(&self) {
         let mut removed = self.removed.clone();
         tokio::select! {
             () = self.entry.session.ended() => {}
