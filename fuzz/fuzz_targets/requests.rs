@@ -4,7 +4,7 @@
 
 use bytes::Bytes;
 use fuzz::Reader;
-use integrations::{
+use integration_rules::{
     ApiRequest, Call, MAX_RESPONSE_TOPIC, OwnedPlace, Question, WriteAccess, answer_topic,
     check_response_topic, request_sender,
 };

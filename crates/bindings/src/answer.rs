@@ -1,6 +1,6 @@
 //! The answers to another language, as data that its serializer writes.
 
-use raft_over_mqtt::__private::Data;
+use integrations::Data;
 use raft_over_mqtt::admin::{Health, Member};
 use raft_over_mqtt::kv::{ActionResult, KeyEvent, KeyValue, LeaseId, Transacted};
 use raft_over_mqtt::presence::ActiveNode;

@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use raft_over_mqtt::__private::{Data, Outage, Queue};
+use integrations::Data;
+use raft_over_mqtt::__private::{Outage, Queue};
 use raft_over_mqtt::Error;
 use raft_over_mqtt::coordination::Progress;
 use raft_over_mqtt::kv::{KeyRange, Kv};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use raft_over_mqtt::__private::Data;
+use integrations::Data;
 use raft_over_mqtt::kv::KeyRange;
 use serde::de::{self, Deserialize, Deserializer};
 use serde::ser::{Serialize, Serializer};

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 
-use raft_over_mqtt::__private::JsonApi;
+use integrations::JsonApi;
 use raft_over_mqtt::kv::{Kv, Watch};
 use raft_over_mqtt::messaging::{Messaging, Subscription};
 use raft_over_mqtt::{Cluster, Error, Leadership};

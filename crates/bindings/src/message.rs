@@ -1,6 +1,6 @@
 //! Messages, and the options for publishing and consuming them, as another language has them.
 
-use raft_over_mqtt::__private::Data;
+use integrations::Data;
 use raft_over_mqtt::Leadership;
 use raft_over_mqtt::messaging::{ConsumeOptions, Message, Properties, PublishOptions, Qos};
 use serde::{Deserialize, Deserializer, Serialize};

@@ -5,9 +5,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use raft_over_mqtt::__private::{Data, Excess, JsonApi, JsonReply, Worker};
+use integrations::{Data, JsonApi, JsonReply, WriteAccess};
+use raft_over_mqtt::__private::{Excess, Worker};
 use raft_over_mqtt::Client;
-use raft_over_mqtt::config::WriteAccess;
 use raft_over_mqtt::coordination::{Contender, Progress};
 use raft_over_mqtt::kv::{KeyRange, Kv, LeaseId, Value, Write, Written};
 use raft_over_mqtt::messaging::LastWill;

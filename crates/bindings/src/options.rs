@@ -6,8 +6,10 @@ use std::marker::PhantomData;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use integrations::NodeBuilderExt;
+use integrations::WriteAccess;
 use raft_over_mqtt::__private::input::redact;
-use raft_over_mqtt::config::{Failover, HandOver, KeyRing, WriteAccess};
+use raft_over_mqtt::config::{Failover, HandOver, KeyRing};
 use raft_over_mqtt::{Error, KeyFile, Mqtt, NodeBuilder, RaftNode};
 use serde::de::value::{MapAccessDeserializer, SeqAccessDeserializer};
 use serde::de::{self, Deserialize, Deserializer, IntoDeserializer, MapAccess, SeqAccess, Visitor};

@@ -1,6 +1,6 @@
 //! The requests of another language, as data that its serializer reads.
 
-use raft_over_mqtt::__private::{Data, TransactionDocument};
+use integrations::{Data, TransactionDocument};
 use serde::Deserialize;
 
 use crate::candidate::CandidateOptions;

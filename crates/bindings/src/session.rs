@@ -1,8 +1,8 @@
 //! The MQTT client of programs for node-raft-over-mqtt 1.2.1, which get all messages as one stream of events.
 
+use integrations::Data;
 use mqtt::ordered::{self, CallError, Caller, Client, Kind};
 use mqtt::{Event, PublishError, Publisher, Qos};
-use raft_over_mqtt::__private::Data;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Mutex, mpsc};
 

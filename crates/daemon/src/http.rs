@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use host::escape::for_shell;
 use host::interrupt::listen;
+use integrations::WriteAccess;
 use mqraft_http::{Connect, Door, Origin, ServerSettings, Source, Token};
 use raft_over_mqtt::__private::input;
 use raft_over_mqtt::RaftNode;
-use raft_over_mqtt::config::{Timeout, WriteAccess};
+use raft_over_mqtt::config::Timeout;
 use tokio::signal::unix::SignalKind;
 use tokio::task::JoinSet;
 

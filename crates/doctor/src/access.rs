@@ -6,7 +6,7 @@
 //! is the broker's word taken for it.
 
 use bytes::Bytes;
-use integrations::request_filter;
+use integration_rules::request_filter;
 use mqtt::{DisconnectReason, Qos};
 use replica::Name;
 use tokio::time::Instant;

@@ -4,7 +4,7 @@
 //! a program with the library's `Client`) draws its name at random, and no access list can bind it to
 //! that: it may write what any node may send. Where that is too much, ask through requests instead.
 
-use integrations::request_filter;
+use integration_rules::request_filter;
 use raft_over_mqtt::__private::{SYSTEM_TOPICS, checked};
 use raft_over_mqtt::Result;
 use replica::{Name, Topics};

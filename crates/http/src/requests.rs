@@ -10,9 +10,8 @@ use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use hyper::http::request::Parts;
 use hyper::{Method, StatusCode};
+use integrations::{JsonApi, JsonChanges, JsonReply, MAX_JSON_REQUEST, WriteAccess};
 use percent_encoding::percent_decode_str;
-use raft_over_mqtt::__private::{JsonApi, JsonChanges, JsonReply, MAX_JSON_REQUEST};
-use raft_over_mqtt::config::WriteAccess;
 use serde_json::{Map, Value};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 

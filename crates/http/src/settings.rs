@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use raft_over_mqtt::config::WriteAccess;
+use integrations::WriteAccess;
 
 use crate::frame::Origin;
 use crate::token::Token;

@@ -1,6 +1,5 @@
 //! Internals that `mqraft` and the packages need. These paths may change in any release.
 
-pub use ::integrations::{Data, MAX_REQUEST as MAX_JSON_REQUEST, TransactionDocument};
 #[cfg(feature = "services")]
 pub use ::service::{CheckRules, Tally};
 pub use mqtt::input;
@@ -9,21 +8,25 @@ pub use status::{SERVICES, short_line};
 pub use store::leave_to_owner;
 pub use tokio::sync::watch;
 
-pub use crate::boxed::Boxed;
+pub use crate::boxed::{Boxed, boxed};
 pub use crate::brokers::client_id::ClientId;
+pub use crate::brokers::forbidden_topics::ForbiddenTopics;
 pub use crate::brokers::identity::{BrokerKind, EMQX_NODES, SYSTEM_TOPICS, identify};
 pub use crate::brokers::session_trial::SessionTrial;
 pub use crate::brokers::setup::{checked, plain_session, random, subscriptions};
 pub use crate::brokers::topic_watch::{Heard, TopicWatch};
 pub use crate::clock::nap;
+pub use crate::extension::{Broker, Extension, ExtensionSettings, NodeContext, Step};
 pub use crate::files::archive::{check_snapshot_path, is_unused_data_dir, replace_file};
 pub use crate::handle::builder::STALL_TIMEOUT;
 pub use crate::handle::ending::Ending;
 pub use crate::handle::leadership::{FINISH_TIMEOUT, Running};
 pub use crate::handle::worker::Worker;
-pub use crate::json_api::{JsonApi, JsonChanges, JsonReply};
+pub use crate::log::outage::LASTING;
 pub use crate::log::outage::Outage;
 pub use crate::log::stderr::WarningLimit;
+pub use crate::log::{Log, refused};
+pub use crate::recipes::lock::queue::check_permits;
 pub use crate::runtime::abandoned::remove_abandoned;
 pub use crate::runtime::dir_names::dir_named;
 pub use crate::runtime::fence::fence_process_group;
@@ -32,11 +35,12 @@ pub use crate::runtime::system_state::is_stopping as is_system_stopping;
 pub use crate::service::files::{Pause, PlannedChoice, Program, mark_added, size_warning};
 #[cfg(feature = "services")]
 pub use crate::service::resources::ServiceResources;
+pub use crate::state::command::TaskEnds;
 pub use crate::terms::{Language, in_own_terms};
 
 /// The node's clocks, which follow virtual time in tests.
 pub mod clock {
-    pub use crate::clock::now;
+    pub use crate::clock::{now, since_epoch, wait_until};
 }
 
 /// Tells a node that it will be shut down once the machine's services have stopped. It no longer fences or outvotes

@@ -33,6 +33,5 @@ pub use crate::files::archive::{
 };
 pub use crate::handle::health::Health;
 pub use crate::handle::status::{Broker, LegacyLed, LegacyStatus};
-pub use crate::integrations::withdraw::remove_from_home_assistant;
 pub use crate::log::history::LogLine;
 pub use crate::metrics::{BrokerMetrics, Durations, Metrics};

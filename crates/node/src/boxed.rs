@@ -13,7 +13,7 @@ use tokio::task::JoinError;
 pub type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 /// Boxes a future that is about to be spawned.
-pub(crate) fn boxed<T>(future: impl Future<Output = T> + Send + 'static) -> Boxed<'static, T> {
+pub fn boxed<T>(future: impl Future<Output = T> + Send + 'static) -> Boxed<'static, T> {
     Box::pin(future)
 }
 

@@ -27,7 +27,7 @@ pub(crate) fn wall() -> SystemTime {
 }
 
 /// Returns the wall clock's time since 1970, or `None` if it shows an earlier date.
-pub(crate) fn since_epoch() -> Option<Duration> {
+pub fn since_epoch() -> Option<Duration> {
     wall().duration_since(SystemTime::UNIX_EPOCH).ok()
 }
 
@@ -123,7 +123,7 @@ pub async fn sleep_until(at: Time) {
 }
 
 /// Waits for the next thing that is due, if anything is. May return a little early.
-pub(crate) async fn wait_until(at: Option<Time>) {
+pub async fn wait_until(at: Option<Time>) {
     match at {
         Some(at) => tokio::time::sleep(at.since(now())).await,
         None => std::future::pending().await,

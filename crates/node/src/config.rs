@@ -23,8 +23,6 @@
 //! ```
 
 #[doc(inline)]
-pub use ::integrations::WriteAccess;
-#[doc(inline)]
 pub use mqtt::Version;
 #[doc(inline)]
 pub use replica::{Autopilot, Failover, HandOver, KeyRing};

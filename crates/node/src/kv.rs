@@ -83,13 +83,10 @@
 //! The 4 MiB that user keys cannot take are enough for about 40,000 locks, waiters and elections.
 
 #[doc(inline)]
-pub use ::integrations::KeyLine;
-#[doc(inline)]
 pub use replica::{
     Action, ActionResult, Comparison, Condition, KeyEvent, KeyRange, KeyValue, LEASE_TTL_MS,
     LeaseGrant, LeaseId, LeaseStatus, MAX_VALUE, RangeReading, RangeRequest, Reading, Target,
     Transacted, Transaction, Value, Write, Written,
 };
 
-pub use crate::state::import::Imported;
 pub use crate::state::kv::{Granted, Kv, Watch};

@@ -98,9 +98,9 @@ mod client;
 mod clock;
 mod cluster;
 mod direct;
+mod extension;
 mod files;
-mod integrations;
-mod json_api;
+mod legacy;
 #[cfg(unix)]
 mod local_socket;
 mod log;

@@ -22,8 +22,6 @@
 //! agree. An [`Observer`] appears in these lists without being a full node.
 
 #[doc(inline)]
-pub use ::integrations::LEGACY_ROLE;
-#[doc(inline)]
 pub use raft::NodeKey;
 #[doc(inline)]
 pub use replica::{
@@ -33,4 +31,5 @@ pub use replica::{
 
 pub use crate::handle::observer::Observer;
 pub use crate::handle::presence::{PresenceChange, PresenceChanges, PresenceManager};
+pub use crate::legacy::LEGACY_ROLE;
 pub use crate::state::agreed::{AgreedChange, AgreedChanges, AgreedMembers};

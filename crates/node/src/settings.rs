@@ -10,7 +10,8 @@
 ///   The caller defines `Time`, `Version` and `LogFormat`, since each face spells them in its own way.
 /// - In braces, fields of `Spec` in `crates/daemon/src/settings/spec.rs`: default, aliases, conflicts and others.
 /// - `option NAME`, if the packages take the same value. JavaScript spells `NAME` in camel case.
-/// - `=> CLOSURE` after that, if the value goes straight to a [`NodeBuilder`](crate::NodeBuilder).
+/// - `=> CLOSURE` after that, if the value goes straight to a [`NodeBuilder`](crate::NodeBuilder). The caller
+///   imports `integrations::NodeBuilderExt` for these.
 ///
 /// The group of a row decides which commands have its flag.
 #[doc(hidden)]

@@ -81,7 +81,8 @@ impl Timeout {
     }
 
     /// Why there is no session with a broker that gave no other reason.
-    pub(crate) fn no_session(self) -> DisconnectReason {
+    #[doc(hidden)]
+    pub fn no_session(self) -> DisconnectReason {
         DisconnectReason::ConnectTimeout {
             timeout: self.limit,
             doing: "connecting",

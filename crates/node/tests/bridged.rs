@@ -1,8 +1,9 @@
 //! JSON requests where the brokers of a cluster are bridged: one request comes by each of them.
 
+use integrations::NodeBuilderExt;
+use integrations::WriteAccess;
 use mqtt::{Event, Events, Properties, Publisher, Qos};
 use raft_over_mqtt::RaftNode;
-use raft_over_mqtt::config::WriteAccess;
 use testkit::{Broker, wait_for_async};
 
 use crate::common::{SOON, mqtt, subscribe, until, within};

@@ -1,6 +1,7 @@
 //! Names with dots, as `--id "$(hostname)"` gives them, on brokers that carry them and on brokers that
 //! do not.
 
+use integrations::NodeBuilderExt;
 use mqtt::{Event, Qos};
 use raft_over_mqtt::Client;
 use testkit::{Broker, Nats, RabbitMq, Text, nats_or_skip, rabbitmq_or_skip, require};

@@ -4,9 +4,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use doctor::Probe;
+use integrations::NodeBuilderExt;
+use integrations::WriteAccess;
 use mqtt::{Event, Properties, Qos};
 use raft_over_mqtt::RaftNode;
-use raft_over_mqtt::config::WriteAccess;
 use testkit::{Broker, SlowPath, Text, require_mosquitto, sized, wait_for_async};
 
 use crate::common::{NAMES, mqtt, start_all, subscribe, until, voter, within};

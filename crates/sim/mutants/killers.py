@@ -15,7 +15,7 @@ PANIC = re.compile(r"panicked at (\S+?):\d+:\d+:\n(.*)")
 
 
 RAFT, REPLICA, STORE, MQTT, NODE = (Path("crates", name) for name in ("raft", "replica", "store", "mqtt", "node"))
-PROTOCOL, SERVICE, INTEGRATIONS = (Path("crates", name) for name in ("protocol", "service", "integrations"))
+PROTOCOL, SERVICE, INTEGRATIONS = (Path("crates", name) for name in ("protocol", "service", "integration-rules"))
 STATUS, SCENARIOS = Path("crates", "status"), Path("crates", "scenarios")
 
 

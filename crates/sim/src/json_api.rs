@@ -6,14 +6,14 @@
 //! ```
 //!
 //! A process that leads, or believes so, opens one more session with each broker and serves the requests that
-//! come in it by a `integrations::ApiServer`. Messages arrive in order. A cut link or a stopped broker delays them, and
+//! come in it by a `integration_rules::ApiServer`. Messages arrive in order. A cut link or a stopped broker delays them, and
 //! the broker closes a session that is silent for one and a half keepalives; a process that was paused still reads
 //! what had arrived. At times a process reconnects before its former session has ended. Until the new session is
 //! up, the broker delivers each message in both.
 
 use std::collections::{BTreeMap, VecDeque};
 
-use integrations::{
+use integration_rules::{
     ApiEffect, ApiInput, ApiMessage, ApiServer, Arrival, Copies, WriteAccess, request_sender,
 };
 use raft::Role;

@@ -7,7 +7,7 @@
 //! addition, no request may be taken for younger than it is.
 
 use bytes::Bytes;
-use integrations::{ApiMessage, ReplyTo};
+use integration_rules::{ApiMessage, ReplyTo};
 use replica::{Answer, Operation, Reading, RequestError, Token, Value, Work, Write, Written};
 use serde_json::{Value as Json, json};
 

@@ -5,8 +5,10 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use integrations::NodeBuilderExt;
+use integrations::WriteAccess;
 use raft_over_mqtt::__private::input;
-use raft_over_mqtt::config::{DEFAULT_CLUSTER, DEFAULT_PREFIX, Failover, WriteAccess};
+use raft_over_mqtt::config::{DEFAULT_CLUSTER, DEFAULT_PREFIX, Failover};
 use raft_over_mqtt::{Mqtt, NodeBuilder};
 
 use super::duration::Span as Time;

@@ -3,7 +3,9 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use raft_over_mqtt::config::{Autopilot, HandOver, KeyRing, REQUEST_TIMEOUT, Timeout, WriteAccess};
+use integrations::NodeBuilderExt;
+use integrations::WriteAccess;
+use raft_over_mqtt::config::{Autopilot, HandOver, KeyRing, REQUEST_TIMEOUT, Timeout};
 use raft_over_mqtt::{Client, Mqtt, NodeBuilder, RaftNode};
 
 use super::broker::{keys, mqtt, no_broker};

@@ -3,7 +3,7 @@
 use clap::Subcommand;
 use daemon::exit::Failure;
 use daemon::settings::{Connection, ConnectionArgs, DISCOVERY_PREFIX, Reader};
-use raft_over_mqtt::admin::remove_from_home_assistant;
+use integrations::remove_from_home_assistant;
 use raft_over_mqtt::config::Timeout;
 use serde_json::json;
 

@@ -3,10 +3,11 @@
 //! A prefix has rules that make it fit every broker. A common name has none, and the broker's access list may allow
 //! no other topics. So a node uses a placeholder for a name that breaks the rules, and its sessions translate it.
 
-use integrations::Legacy;
 use mqtt::PrefixMap;
 use raft::Time;
 use replica::{Name, Topics};
+
+use crate::legacy::Legacy;
 
 /// The level after the common name.
 pub(crate) const CLUSTER: &str = "raft";

@@ -343,7 +343,8 @@ impl Mqtt {
     }
 
     /// Tries again often enough for a caller that waits no longer than that.
-    pub(crate) fn with_patience(self, timeout: Timeout) -> Mqtt {
+    #[doc(hidden)]
+    pub fn with_patience(self, timeout: Timeout) -> Mqtt {
         self.each(|options| {
             if timeout.is_overall() {
                 options.backoff_max = options.backoff_max.min(SHORT_BACKOFF);
@@ -380,7 +381,8 @@ impl Mqtt {
     }
 
     /// As [`Mqtt::only_brokers`], with an error that names the reason.
-    pub(crate) fn needing_broker(self) -> Result<Mqtt> {
+    #[doc(hidden)]
+    pub fn needing_broker(self) -> Result<Mqtt> {
         let node = self.first().broker.to_string();
         let missing = mqtt::OptionsError::NoBroker { node };
         self.only_brokers().ok_or(Error::Mqtt(missing))

@@ -36,7 +36,8 @@ const MAX_TOPICS: usize = 1_024;
 
 /// The topics that one broker has shown to forbid.
 #[derive(Default)]
-pub(crate) struct ForbiddenTopics {
+#[expect(missing_debug_implementations, reason = "only our own crates use it")]
+pub struct ForbiddenTopics {
     forbidden: BTreeSet<Arc<str>>,
     /// Messages that the broker has not answered yet, in order.
     sent: VecDeque<Sent>,
@@ -90,7 +91,7 @@ impl ForbiddenTopics {
     /// As [`Publisher::publish_acknowledged`]; [`PublishError::Refused`] where the broker forbids the topic or has
     /// refused a retained message of this size in this session, and
     /// [`PublishError::Full`] while its branch is paused: it may be allowed, and is worth another try.
-    pub(crate) fn publish(
+    pub fn publish(
         &mut self,
         publisher: &Publisher,
         topic: &Arc<str>,
@@ -197,7 +198,7 @@ impl ForbiddenTopics {
 
     /// Takes that the session has ended. Returns the topic, or the filter of a branch, if it has come out that the
     /// broker forbids it.
-    pub(crate) fn on_disconnected(&mut self, reason: &DisconnectReason) -> Option<Arc<str>> {
+    pub fn on_disconnected(&mut self, reason: &DisconnectReason) -> Option<Arc<str>> {
         let is_refused = reason.objection().is_some_and(Answer::is_forbidden);
         self.too_large = None;
         let mut not_taken = self.not_taken(is_refused);

@@ -1,18 +1,19 @@
 //! The settings of a node before its start, which is in `runtime/start.rs`.
 
+use std::any::Any;
 use std::fmt;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use integrations::WriteAccess;
 use replica::{Autopilot, ClusterKey, HandOver, KeyRing, Preset};
 
 use crate::brokers::common_name;
 use crate::brokers::connection::Mqtt;
 use crate::direct::setting::ListAddresses;
 use crate::error::{Error, Result};
+use crate::extension::ExtensionSettings;
 use crate::handle::node::RaftNode;
 use crate::log::LogFunction;
 use crate::runtime::default_dir::DefaultDir;
@@ -76,11 +77,8 @@ pub struct NodeBuilder {
     pub(crate) frame_version: u8,
     pub(crate) witness: bool,
     pub(crate) legacy: Option<String>,
-    pub(crate) home_assistant: Option<String>,
-    pub(crate) requests: Option<WriteAccess>,
-    pub(crate) mirror: Vec<String>,
+    pub(crate) extensions: Vec<Box<dyn ExtensionSettings>>,
     pub(crate) one_session: bool,
-    pub(crate) opens_sessions: bool,
     pub(crate) log_function: Option<LogFunction>,
     pub(crate) stderr_warnings: bool,
 }
@@ -229,11 +227,8 @@ impl RaftNode {
             frame_version: replica::VERSION,
             witness: false,
             legacy: None,
-            home_assistant: None,
-            requests: None,
-            mirror: Vec::new(),
+            extensions: Vec::new(),
             one_session: false,
-            opens_sessions: false,
             log_function: None,
             stderr_warnings: true,
         }
@@ -508,10 +503,10 @@ impl NodeBuilder {
         self
     }
 
-    /// Uses a single broker connection, even for [`requests`](Self::requests) and [`mirror`](Self::mirror).
+    /// Uses a single broker connection.
     ///
-    /// Set this if the broker allows only one session per user or client id. Otherwise the node detects that at its
-    /// start, which causes a short interruption. It rules out [`messaging`](crate::messaging).
+    /// Set this if the broker allows only one session per user or client id. It rules out
+    /// [`messaging`](crate::messaging).
     pub fn one_session(mut self) -> NodeBuilder {
         self.one_session = true;
         self
@@ -525,14 +520,6 @@ impl NodeBuilder {
         self
     }
 
-    /// This process opens further sessions with the broker as the same user, as a dashboard does. The node finds out
-    /// when it starts whether the broker allows them: [`RaftNode::allows_sessions`].
-    #[doc(hidden)]
-    pub fn opens_sessions(mut self) -> NodeBuilder {
-        self.opens_sessions = true;
-        self
-    }
-
     /// Says that this program watches the leader only to report it, so the lease need not outlast stalls.
     #[doc(hidden)]
     pub fn without_leader_work(mut self) -> NodeBuilder {
@@ -541,37 +528,8 @@ impl NodeBuilder {
     }
 }
 
-/// # Integrations
+/// # Nodes of node-raft-over-mqtt 1.2.1
 impl NodeBuilder {
-    /// Shows the cluster as a device in Home Assistant. `prefix` is the MQTT discovery prefix, usually `homeassistant`.
-    ///
-    /// Set it on all voters. See `docs/http.md`, and
-    /// [`remove_from_home_assistant`](crate::admin::remove_from_home_assistant) to remove the device.
-    pub fn home_assistant(mut self, prefix: impl Into<String>) -> NodeBuilder {
-        self.home_assistant = Some(prefix.into());
-        self
-    }
-
-    /// Answers JSON requests from any MQTT client. They can read all user keys, and write what `access` allows.
-    ///
-    /// This is off by default. Use the same setting on all voters. See `docs/mqtt-api.md`.
-    ///
-    /// **These requests need no cluster key.** Use the broker's access list to control who may publish to
-    /// `<prefix>/<cluster>/req/<name>`.
-    pub fn requests(mut self, access: WriteAccess) -> NodeBuilder {
-        self.requests = Some(access);
-        self
-    }
-
-    /// Publishes the keys with these prefixes as retained messages on `<prefix>/<cluster>/kv/<key>`.
-    ///
-    /// An empty prefix selects all user keys. This is off by default. Use the same setting on all voters. See
-    /// `docs/mqtt-api.md`.
-    pub fn mirror<T: Into<String>>(mut self, prefixes: impl IntoIterator<Item = T>) -> NodeBuilder {
-        self.mirror = prefixes.into_iter().map(Into::into).collect();
-        self
-    }
-
     /// Makes nodes of node-raft-over-mqtt 1.2.1 follow this cluster's leader. `prefix` is the common name of their
     /// certificates.
     ///
@@ -615,6 +573,26 @@ impl NodeBuilder {
     /// [`log_function`](Self::log_function). This is on by default, and limited to 30 lines in ten minutes.
     pub fn stderr_warnings(mut self, is_on: bool) -> NodeBuilder {
         self.stderr_warnings = is_on;
+        self
+    }
+}
+
+impl NodeBuilder {
+    /// Changes the settings of an extension, and adds the extension first if it is new. For the crate `integrations`.
+    #[doc(hidden)]
+    pub fn extend<T: ExtensionSettings + Default>(
+        mut self,
+        change: impl FnOnce(&mut T),
+    ) -> NodeBuilder {
+        let mut all = self.extensions.iter_mut();
+        match all.find_map(|it| (&mut **it as &mut dyn Any).downcast_mut()) {
+            Some(settings) => change(settings),
+            None => {
+                let mut settings = T::default();
+                change(&mut settings);
+                self.extensions.push(Box::new(settings));
+            }
+        }
         self
     }
 }

@@ -542,8 +542,8 @@ impl RaftNode {
         self.send(Command::SetConfigProblem(problem)).await
     }
 
-    /// Whether the brokers allow the node's user more sessions than the node's own. With
-    /// [`opens_sessions`](crate::NodeBuilder::opens_sessions) this waits until that is found out.
+    /// Whether the brokers allow the node's user more sessions than the node's own. While an extension
+    /// tests that, this waits for the result.
     #[doc(hidden)]
     pub async fn allows_sessions(&self) -> bool {
         self.shared.allows_sessions().await

@@ -16,13 +16,12 @@ mod tolerance;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::SystemTime;
 
+pub(crate) use cluster::{Claim, ClusterLog, Seen};
 use raft::Rejection;
 use tracing::Level;
 
 use crate::log::history::{History, LogLine};
 use crate::log::stderr::Stderr;
-
-pub(crate) use cluster::{Claim, ClusterLog, Seen};
 
 /// A function that receives every line of a node's log. See
 /// [`RaftNode::set_log_function`](crate::RaftNode::set_log_function).
@@ -50,8 +49,9 @@ impl Hook {
     }
 }
 
+/// A node's log, which goes to `tracing`, the log function, the recent lines and stderr.
 #[derive(Clone, Default)]
-pub(crate) struct Log {
+pub struct Log {
     pub(crate) node: Arc<str>,
     pub(crate) hook: Arc<Hook>,
     pub(crate) history: Arc<History>,
@@ -90,12 +90,14 @@ impl Log {
         log
     }
 
-    pub(crate) fn info(&self, message: &str) {
+    /// Logs a line at level `info`.
+    pub fn info(&self, message: &str) {
         self.say(Level::INFO, message, Fields::default());
     }
 
+    /// Logs a warning.
     #[track_caller]
-    pub(crate) fn warn(&self, message: &str) {
+    pub fn warn(&self, message: &str) {
         self.say(Level::WARN, message, Fields::default());
     }
 
@@ -200,7 +202,7 @@ pub(crate) fn rejected(from: &str, reason: &Rejection) -> String {
 }
 
 /// A message that a broker did not take, and what to do; `None` where nothing is to be done.
-pub(crate) fn refused(broker: &str, topic: &str, answer: &mqtt::Answer) -> Option<String> {
+pub fn refused(broker: &str, topic: &str, answer: &mqtt::Answer) -> Option<String> {
     if answer.is_mishap() {
         tracing::debug!("{broker} did not bring a message on {topic} to everyone: {answer}");
         return None;

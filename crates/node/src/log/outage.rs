@@ -15,7 +15,7 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(6 * 3600);
 const MAX_REASONS: usize = 8;
 
 /// A session that lasted so long ends an outage. A broker may accept each, only to end it a moment later.
-pub(crate) const LASTING: Duration = Duration::from_secs(60);
+pub const LASTING: Duration = Duration::from_secs(60);
 
 /// How long there may be no session while the last line says that there is one.
 const UNNOTICED: Duration = Duration::from_secs(30);

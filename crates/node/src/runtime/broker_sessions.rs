@@ -15,13 +15,12 @@ use crate::clock;
 use crate::error::{Error, Result};
 use crate::handle::shared::Shared;
 use crate::handle::status::Broker;
-use crate::integrations::Integrations;
-use crate::integrations::leader_topic::LeaderTopic;
-use crate::integrations::mqtt_api::own_session::OwnSession;
 use crate::log::once::LoggedOnce;
 use crate::log::outage::Contact;
 use crate::log::{self, ClusterLog, Log};
 use crate::metrics::BrokerMetrics;
+use crate::runtime::integrations::Integrations;
+use crate::runtime::leader_topic::LeaderTopic;
 use crate::runtime::side_files::SideFile;
 use crate::runtime::status_publisher::StatusPublisher;
 use crate::runtime::writer::Writer;
@@ -33,8 +32,6 @@ pub(crate) struct BrokerSessions {
     pub(super) links: Links,
     /// The brokers' addresses, and the text of them that was last written to the data directory.
     addresses: (mqtt::AddressCache, String),
-    /// One for each broker if its session may have to carry requests and the mirror, and otherwise none.
-    own_sessions: Vec<Arc<OwnSession>>,
     urls: Vec<String>,
     reached: Reached,
     /// Whether the node has been connected since it started.
@@ -68,7 +65,6 @@ impl BrokerSessions {
     pub(super) fn new(
         links: Links,
         addresses: (mqtt::AddressCache, String),
-        own_sessions: Vec<Arc<OwnSession>>,
         urls: Vec<String>,
         topic_root: &str,
         shared: Arc<Shared>,
@@ -77,7 +73,6 @@ impl BrokerSessions {
         BrokerSessions {
             links,
             addresses,
-            own_sessions,
             urls,
             reached: Reached::default(),
             was_connected: false,
@@ -114,11 +109,7 @@ impl BrokerSessions {
         event: mqtt::Event,
         node: &mut Node<'_>,
     ) -> Result<Option<Input>> {
-        let event = match self.own_sessions.get(link.place()) {
-            Some(session) => session.take(event),
-            None => Some(event),
-        };
-        let Some(event) = event else {
+        let Some(event) = node.integrations.intercept(link, event) else {
             return Ok(None);
         };
         match event {
@@ -263,8 +254,7 @@ impl BrokerSessions {
                 meaning = "; until it is connected, this node cannot write, and leads no longer than its lease";
             }
         }
-        let session = self.own_sessions.get(link.place());
-        let is_excused = session.is_some_and(|session| session.is_excused(&reason));
+        let is_excused = node.integrations.explains(link, &reason);
         let is_known = reason.is_contest() && self.is_contested(link);
         // A member was let in before: what is wrong now may only have started later than the node.
         let gives_up = !node.replica.is_formed() && self.reached.is_hopeless(self.urls.len());

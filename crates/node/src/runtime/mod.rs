@@ -14,6 +14,8 @@ pub(crate) mod driver;
 pub(crate) mod fence;
 pub(crate) mod from_clients;
 mod idle_runtime;
+mod integrations;
+mod leader_topic;
 #[cfg(target_os = "linux")]
 mod resume_file;
 #[cfg(not(target_os = "linux"))]
@@ -34,6 +36,7 @@ mod resume_file {
         pub(crate) fn store(&mut self, _: Resumption) {}
     }
 }
+mod service_topics;
 mod side_files;
 pub(crate) mod start;
 mod status_publisher;

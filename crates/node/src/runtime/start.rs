@@ -4,7 +4,6 @@
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
-use integrations::{Copies, HomeAssistant, Legacy};
 use mqtt::rt;
 use raft::NodeKey;
 use replica::{
@@ -25,15 +24,13 @@ use crate::clock;
 use crate::direct::paths::{Owner, Prepared};
 use crate::direct::setting::Setting;
 use crate::error::{Error, Result};
+use crate::extension::{Broker, NodeContext};
 use crate::files::archive::{is_unused_data_dir, unreadable};
 use crate::files::set_aside;
 use crate::handle::builder::NodeBuilder;
 use crate::handle::node::{Configured, RaftNode};
 use crate::handle::shared::{Changed, Shared};
-use crate::integrations::Integrations;
-use crate::integrations::mqtt_api::MqttApi;
-use crate::integrations::mqtt_api::own_session::OwnSession;
-use crate::integrations::withdraw::HOME_ASSISTANT;
+use crate::legacy::Legacy;
 use crate::log::{ClusterLog, Hook, Log};
 use crate::messaging::{Endpoint, Messaging};
 use crate::runtime::abandoned::remove_abandoned;
@@ -41,12 +38,12 @@ use crate::runtime::broker_sessions::BrokerSessions;
 use crate::runtime::default_dir::{self, DefaultDir};
 use crate::runtime::driver::{Driver, DriverState, End, SharedPlan};
 use crate::runtime::fence::Fence;
-use crate::runtime::idle_runtime;
+use crate::runtime::integrations::Integrations;
 use crate::runtime::resume_file::ResumeFile;
 use crate::runtime::side_files::SideFile;
 use crate::runtime::timing::Timing;
-use crate::runtime::volatile_dir;
 use crate::runtime::writer::{Writer, Written};
+use crate::runtime::{idle_runtime, volatile_dir};
 use crate::state::command::Command;
 use crate::state::kv::{Asks, Kv};
 use crate::terms::in_own_terms;
@@ -297,13 +294,13 @@ impl NodeBuilder {
                 self.tiebreaker.as_deref() == Some("broker"),
                 "--tiebreaker broker",
             ),
-            (self.requests.is_some(), "--requests"),
-            (!self.mirror.is_empty(), "--mirror"),
-            (self.home_assistant.is_some(), "--homeassistant-prefix"),
             (self.legacy.is_some(), "--legacy-prefix"),
         ];
-        match needs.iter().find(|(is_set, _)| *is_set) {
-            Some((_, flag)) if self.broker_urls().is_empty() => Err(Error::Direct(format!(
+        let own = needs
+            .into_iter()
+            .find_map(|(is_set, flag)| is_set.then_some(flag));
+        match own.or_else(|| self.extensions.iter().find_map(|it| it.needs_broker())) {
+            Some(flag) if self.broker_urls().is_empty() => Err(Error::Direct(format!(
                 "{flag} needs an MQTT broker, and only direct:// addresses are given: add a broker, or leave it out"
             ))),
             _ => Ok(()),
@@ -554,10 +551,10 @@ impl NodeBuilder {
         }
     }
 
-    /// Runs it, and beside it what answers the requests of others and keeps the mirror.
+    /// Runs the driver, and beside it the tasks of the extensions.
     async fn run(&self, begun: Begun, handles: &mut Handles) -> End {
         let Begun {
-            checked,
+            mut checked,
             opened,
             connected,
             direct,
@@ -568,13 +565,12 @@ impl NodeBuilder {
             shared,
             log,
         } = handles;
-        let apis = self.mqtt_apis(&checked, &connected, kv, shared, log);
+        let tasks = self.start_extensions(&mut checked, &connected, kv, shared, log);
         let mut driver = Driver {
             replica: opened.replica,
             sessions: BrokerSessions::new(
                 connected.links,
                 connected.addresses,
-                apis.iter().map(|one| Arc::clone(&one.own)).collect(),
                 self.broker_urls(),
                 checked.topics.root(),
                 Arc::clone(shared),
@@ -604,54 +600,41 @@ impl NodeBuilder {
             state: DriverState::default(),
         };
         driver.cluster_log.refounds = self.mode.is_elect();
-        let mut others = JoinSet::new();
-        for api in apis {
-            others.spawn(boxed(api.run()));
-        }
+        let _tasks = JoinSet::from_iter(tasks);
         driver.run().await
     }
 
-    /// The services for requests and the mirror, one for each broker; none if neither is wanted.
-    fn mqtt_apis(
+    fn start_extensions(
         &self,
-        checked: &Checked,
+        checked: &mut Checked,
         connected: &Connected,
         kv: &Kv,
         shared: &Arc<Shared>,
         log: &Log,
-    ) -> Vec<MqttApi> {
+    ) -> Vec<Boxed<'static, ()>> {
         if self.one_session {
             shared.tried_session(true);
         }
-        if self.requests.is_none() && self.mirror.is_empty() && !self.opens_sessions {
-            return Vec::new();
-        }
-        shared.try_sessions(connected.brokers.len());
-        let root = checked.topics.root();
-        let copies = (connected.brokers.len() > 1).then(Arc::<Mutex<Copies>>::default);
-        let brokers = connected.brokers.iter().zip(connected.links.publishers());
-        let one = |(options, (link, publisher)): (&mqtt::Options, _)| MqttApi {
-            link,
-            copies: copies.clone(),
-            access: self.requests.clone(),
-            prefixes: self.mirror.clone(),
-            options: options.clone(),
-            root: root.to_owned(),
+        let node = NodeContext {
             name: checked.names.id.clone(),
-            own: Arc::new(OwnSession::new(
-                publisher,
-                root,
-                self.one_session,
-                log.clone(),
-            )),
-            forbidden: Arc::default(),
-            client_id: connected.client_id.clone(),
-            drawn_id: connected.drawn_ids.client_id(Session { link, epoch: 0 }),
+            root: checked.topics.root().to_owned(),
             kv: kv.clone(),
-            shared: Arc::clone(shared),
             log: log.clone(),
+            client_id: connected.client_id.clone(),
+            one_session: self.one_session,
+            shared: Arc::clone(shared),
         };
-        brokers.map(one).collect()
+        let brokers = connected.brokers.iter().zip(connected.links.publishers());
+        let brokers = Vec::from_iter(brokers.map(|(options, (link, publisher))| Broker {
+            link,
+            publisher,
+            options,
+            random_id: connected.drawn_ids.client_id(Session { link, epoch: 0 }),
+        }));
+        let extensions = checked.integrations.extensions.iter_mut();
+        extensions
+            .flat_map(|it| it.start(&node, &brokers))
+            .collect()
     }
 
     fn names(&self) -> Result<Names> {
@@ -694,29 +677,19 @@ impl NodeBuilder {
     fn integrations(&self, names: &Names) -> Result<Integrations> {
         let topics = Topics::new(&self.prefix, &names.cluster)?;
         let (seed, now) = (u64::from_be_bytes(random()?), clock::now());
-        let wrong = |what, prefix: &String| {
-            let prefix = prefix.clone();
-            move |source| Error::OtherPrefix {
-                what,
-                prefix,
-                source,
-            }
-        };
         let legacy = self.legacy.as_ref().map(|prefix| {
-            let me = names.id.clone();
-            let legacy = Legacy::new(prefix, topics.root(), me, seed, now);
-            legacy.map_err(wrong("legacy", prefix))
+            let legacy = Legacy::new(prefix, topics.root(), names.id.clone(), seed, now);
+            legacy.map_err(|source| Error::OtherPrefix {
+                what: "legacy",
+                prefix: prefix.clone(),
+                source,
+            })
         });
-        let home = self.home_assistant.as_ref().map(|prefix| {
-            let version = env!("CARGO_PKG_VERSION");
-            let home = HomeAssistant::new(prefix, &topics, version, seed, now);
-            home.map_err(wrong(HOME_ASSISTANT, prefix))
-        });
-        let services = status::ServiceTopics::new(&topics, names.id.clone());
+        let extensions = self.extensions.iter().map(|it| it.create(&topics, seed));
         Ok(Integrations::new(
-            services,
+            status::ServiceTopics::new(&topics, names.id.clone()),
             legacy.transpose()?,
-            home.transpose()?,
+            extensions.collect::<Result<_>>()?,
         ))
     }
 

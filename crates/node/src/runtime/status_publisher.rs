@@ -8,9 +8,9 @@ use replica::{Metric, Replica};
 use crate::clock;
 use crate::handle::shared::Shared;
 use crate::handle::status::Status;
-use crate::integrations::Integrations;
 use crate::log::{Claim, ClusterLog};
 use crate::runtime::broker_sessions::BrokerSessions;
+use crate::runtime::integrations::Integrations;
 use crate::state::agreed::AgreedMembers;
 use crate::terms::in_own_terms;
 

@@ -114,7 +114,8 @@ impl Kv {
     }
 
     /// Returns the order as it was stored: a move names its machine.
-    pub(crate) async fn store_order(&self, mut order: Order) -> Result<Order> {
+    #[doc(hidden)]
+    pub async fn store_order(&self, mut order: Order) -> Result<Order> {
         match &mut order {
             Order::Move { service, to } => {
                 *to = Some(self.move_service(service, to.as_deref()).await?)

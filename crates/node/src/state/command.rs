@@ -92,4 +92,4 @@ pub(crate) enum Command {
 }
 
 /// The channel for the results of tasks.
-pub(crate) type TaskEnds = mpsc::UnboundedSender<(Token, TaskEnd)>;
+pub type TaskEnds = mpsc::UnboundedSender<(Token, TaskEnd)>;

@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use integrations::KeyLine;
 use replica::reserved::OWN_LEASES;
-use replica::{Action, KeyRange, LeaseId, RangeRequest, Transaction, Write, Written};
+use replica::{
+    Action, KeyRange, LEASE_TTL_MS, LeaseId, RESERVED, RangeRequest, Transaction, Write, Written,
+};
 
 use crate::error::{Error, Result};
 use crate::state::kv::Kv;
@@ -22,18 +23,24 @@ impl Kv {
         value: impl Into<Bytes>,
         ttl: Duration,
     ) -> Result<Written> {
-        let line = KeyLine {
-            key: key.into(),
-            value: value.into(),
-            ttl_ms: Some(u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX)),
-        };
-        Write::put(line.key.clone(), line.value.clone()).check_size()?;
-        line.check().map_err(Error::Refused)?;
+        let (key, value) = (key.into(), value.into());
+        Write::put(key.clone(), value.clone()).check_size()?;
+        let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
+        if key.starts_with(RESERVED) {
+            return Err(Error::Refused(
+                "keys that begin with _/ belong to the cluster itself".to_owned(),
+            ));
+        }
+        if !LEASE_TTL_MS.contains(&ttl_ms) {
+            return Err(Error::Refused(format!(
+                "a time to live is 100 ms to 365 days, not {ttl_ms} ms"
+            )));
+        }
         let kv = self.in_this_cluster();
-        let before = RangeRequest::keys(KeyRange::Key(line.key.clone()));
+        let before = RangeRequest::keys(KeyRange::Key(key.clone()));
         let before = kv.range(before).await?.pairs.pop();
         let lease = kv.grant(ttl).await?.lease();
-        let puts = [(line.key, line.value), (mark(lease), Bytes::new())];
+        let puts = [(key, value), (mark(lease), Bytes::new())];
         let puts = puts.map(|(key, value)| Action::put_with(key, value, Some(lease)));
         let done = kv.transact(Transaction::of(puts)).await;
         // A key that is set every second would otherwise use up the cluster's leases. If this fails they expire.

@@ -247,7 +247,8 @@ impl Kv {
         }
     }
 
-    pub(crate) async fn act(
+    #[doc(hidden)]
+    pub async fn act(
         &self,
         conditions: impl Into<Vec<Condition>>,
         then: impl Into<Vec<Action>>,
@@ -336,7 +337,8 @@ impl Kv {
         }
     }
 
-    pub(crate) fn watch_from(&self, range: KeyRange, from: Cursor) -> Watch {
+    #[doc(hidden)]
+    pub fn watch_from(&self, range: KeyRange, from: Cursor) -> Watch {
         Watch {
             cursor: from,
             ..self.watch(range, from.revision)
@@ -344,7 +346,8 @@ impl Kv {
     }
 
     /// Reads all pages. The revision is that of the first.
-    pub(crate) async fn all_pages(&self, request: RangeRequest) -> Result<RangeReading> {
+    #[doc(hidden)]
+    pub async fn all_pages(&self, request: RangeRequest) -> Result<RangeReading> {
         Ok(self.read_and_watch(request).await?.0)
     }
 
@@ -516,7 +519,8 @@ impl Kv {
     }
 
     /// Has the node do something as the leader; false where it takes no more, or this is a client's.
-    pub(crate) fn begin_task(&self, task: LeaderTask, ends: TaskEnds) -> bool {
+    #[doc(hidden)]
+    pub fn begin_task(&self, task: LeaderTask, ends: TaskEnds) -> bool {
         let task = Command::Task(task, ends);
         match &self.asks {
             Asks::Node(node) => node.try_send(task).is_ok(),
@@ -621,7 +625,8 @@ impl Kv {
 
     /// A handle for requests that mean something in the node's present cluster alone, as those that name a lease do: in
     /// another one they fail with [`Error::NoSuchLease`].
-    pub(crate) fn in_this_cluster(&self) -> Kv {
+    #[doc(hidden)]
+    pub fn in_this_cluster(&self) -> Kv {
         let left = self.clusters_left.as_ref();
         Kv {
             cluster: left.map(|left| left.load(Ordering::Relaxed)),
@@ -797,12 +802,14 @@ impl Watch {
         Ok(std::mem::take(&mut self.events).into())
     }
 
-    pub(crate) fn range(&self) -> &KeyRange {
+    #[doc(hidden)]
+    pub fn range(&self) -> &KeyRange {
         &self.range
     }
 
     /// The position after the last changes that [`Watch::next_batch`] gave.
-    pub(crate) fn cursor(&self) -> Cursor {
+    #[doc(hidden)]
+    pub fn cursor(&self) -> Cursor {
         self.cursor
     }
 

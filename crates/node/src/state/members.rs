@@ -67,7 +67,8 @@ impl Kv {
 
     /// `from`: the leader that is to let go, where no successor is named. A copy of the question then
     /// moves the lead no further.
-    pub(crate) async fn transfer(&self, to: Option<&str>, from: Option<String>) -> Result<String> {
+    #[doc(hidden)]
+    pub async fn transfer(&self, to: Option<&str>, from: Option<String>) -> Result<String> {
         let to = to.map(str::to_owned);
         let transfer = Operation::Transfer(Transfer { to, from });
         match self.request(transfer).await? {

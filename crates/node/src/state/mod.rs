@@ -12,7 +12,6 @@ pub(crate) mod command;
 pub(crate) mod commit_time;
 mod expiring;
 pub(crate) mod fence;
-pub(crate) mod import;
 pub(crate) mod members;
 pub(crate) mod renewals;
 pub(crate) mod staged;

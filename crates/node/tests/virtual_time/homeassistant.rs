@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
+use integrations::NodeBuilderExt;
+use integrations::remove_from_home_assistant;
 use mqtt::{Publisher, Qos};
 use raft_over_mqtt::RaftNode;
-use raft_over_mqtt::admin::remove_from_home_assistant;
 
 use crate::common::{NAMES, SOON, mqtt, subscribe, until};
 use crate::setup::voters;

@@ -6,8 +6,9 @@ use clap::Args;
 use daemon::exit::{Exit, Failure};
 use daemon::pasted;
 use daemon::settings::ConnectionArgs;
+use integrations::{Imported, KeyLine};
 use raft_over_mqtt::Error;
-use raft_over_mqtt::kv::{Imported, KeyLine, KeyRange};
+use raft_over_mqtt::kv::KeyRange;
 use serde_json::json;
 
 use super::source::{self, check_key};
@@ -32,7 +33,7 @@ impl Export {
         check_key(&self.keys)?;
         let kv = context.kv(self.connection).await?;
         // All is read first, so that a failure leaves no file that looks complete.
-        let lines = kv.export(KeyRange::Prefix(self.keys.into())).await?;
+        let lines = integrations::export(&kv, KeyRange::Prefix(self.keys.into())).await?;
         lines
             .iter()
             .try_for_each(|line| output::line(&line.to_json()))
@@ -64,7 +65,7 @@ impl Import {
         })?;
         let kv = context.kv(self.connection).await?;
         let mut done = Imported::default();
-        let imported = kv.import(&lines, self.overwrite, &mut done).await;
+        let imported = integrations::import(&kv, &lines, self.overwrite, &mut done).await;
         imported.map_err(|error| self::failure(error, &done, self.overwrite))?;
         let Imported {
             created,

@@ -6,7 +6,8 @@ use clap::Args;
 use daemon::exit::Failure;
 use daemon::pasted;
 use daemon::settings::ConnectionArgs;
-use raft_over_mqtt::__private::{TransactionDocument, input};
+use integrations::TransactionDocument;
+use raft_over_mqtt::__private::input;
 use raft_over_mqtt::kv::{ActionResult, Transaction};
 use serde_json::{Value, json};
 

@@ -6,15 +6,15 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 /// Our own crates by directory, and which of ours each may depend on in production.
-const LAYERS: [(&str, &str, &[&str]); 20] = [
+const LAYERS: [(&str, &str, &[&str]); 21] = [
     ("raft", "raft", &[]),
     ("protocol", "protocol", &["raft"]),
     ("replica", "replica", &["protocol", "raft"]),
     ("status", "status", &["raft", "replica"]),
     ("service", "service", &["raft", "replica", "status"]),
     (
-        "integrations",
-        "integrations",
+        "integration-rules",
+        "integration-rules",
         &["raft", "replica", "service", "status"],
     ),
     ("store", "store", &["raft"]),
@@ -22,28 +22,45 @@ const LAYERS: [(&str, &str, &[&str]); 20] = [
     (
         "node",
         "raft-over-mqtt",
-        &[
-            "integrations",
-            "mqtt",
-            "raft",
-            "replica",
-            "service",
-            "status",
-            "store",
-        ],
+        &["mqtt", "raft", "replica", "service", "status", "store"],
     ),
     (
         "doctor",
         "doctor",
-        &["mqtt", "raft", "raft-over-mqtt", "replica", "store"],
+        &[
+            "integration-rules",
+            "mqtt",
+            "raft",
+            "raft-over-mqtt",
+            "replica",
+            "store",
+        ],
+    ),
+    (
+        "integrations",
+        "integrations",
+        &[
+            "integration-rules",
+            "mqtt",
+            "raft",
+            "raft-over-mqtt",
+            "replica",
+            "status",
+        ],
     ),
     ("host", "host", &["raft-over-mqtt", "service"]),
     (
         "daemon",
         "daemon",
-        &["host", "mqraft-http", "raft-over-mqtt", "service"],
+        &[
+            "host",
+            "integrations",
+            "mqraft-http",
+            "raft-over-mqtt",
+            "service",
+        ],
     ),
-    ("http", "mqraft-http", &["raft-over-mqtt"]),
+    ("http", "mqraft-http", &["integrations", "raft-over-mqtt"]),
     (
         "mqraft",
         "mqraft",
@@ -51,16 +68,21 @@ const LAYERS: [(&str, &str, &[&str]); 20] = [
             "daemon",
             "doctor",
             "host",
+            "integrations",
             "mqraft-http",
             "raft-over-mqtt",
             "service",
         ],
     ),
-    ("bindings", "bindings", &["mqtt", "raft-over-mqtt"]),
+    (
+        "bindings",
+        "bindings",
+        &["integrations", "mqtt", "raft-over-mqtt"],
+    ),
     (
         "sim",
         "sim",
-        &["integrations", "raft", "replica", "service", "store"],
+        &["integration-rules", "raft", "replica", "service", "store"],
     ),
     ("scenarios", "scenarios", &["raft-over-mqtt"]),
     ("bench", "bench", &[]),
@@ -120,7 +142,7 @@ const PURE: [(&str, &[&str]); 6] = [
         &["bytes", "litemap", "minicbor", "serde", "serde_json"],
     ),
     (
-        "integrations",
+        "integration-rules",
         &[
             "base64",
             "bytes",

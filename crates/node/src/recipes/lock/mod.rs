@@ -8,7 +8,6 @@
 //! the fencing token, which therefore grows from one holder to the next.
 
 mod fence;
-mod owned;
 pub(crate) mod queue;
 
 use std::fmt;

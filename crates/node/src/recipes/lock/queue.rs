@@ -295,10 +295,7 @@ impl Place {
 }
 
 /// Checks a number of permits against the values of the keys ahead in the queue.
-pub(super) fn check_permits<'a>(
-    permits: u32,
-    ahead: impl IntoIterator<Item = &'a Bytes>,
-) -> Result<()> {
+pub fn check_permits<'a>(permits: u32, ahead: impl IntoIterator<Item = &'a Bytes>) -> Result<()> {
     if permits == 0 {
         return Err(Error::Refused("a semaphore has at least one permit".into()));
     }

@@ -110,13 +110,12 @@ async fn after_a_restore() {
 async fn the_log_of_a_state_machine_is_not_imported() {
     let cluster = TestCluster::start(["a"]).await;
     let (kv, key) = (cluster.node("a").kv(), "state-machine/stock/log/batch/1/1");
-    let line = raft_over_mqtt::kv::KeyLine {
+    let line = integrations::KeyLine {
         key: key.into(),
         value: "".into(),
         ttl_ms: None,
     };
-    let refusal = kv
-        .import(&[line], true, &mut Default::default())
+    let refusal = integrations::import(&kv, &[line], true, &mut Default::default())
         .await
         .unwrap_err();
     assert_eq!(refusal.kind(), raft_over_mqtt::ErrorKind::Refused);

@@ -29,29 +29,30 @@
 //! `message.rs` parses the legacy messages.
 
 mod message;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use message::{LegacyMessage, Term};
 use raft::{NodeKey, Rng, Time};
 use replica::{
     ActiveNode, MAX_NAME, Metric, Name, OtherPrefixError, PresenceEvent, Tags, check_other_prefix,
     sha256,
 };
 
-use message::{LegacyMessage, Term};
-
 /// The role under which nodes of node-raft-over-mqtt 1.2.1 appear in presence.
 pub const LEGACY_ROLE: &str = "legacy";
 
 /// How many of the fleet's nodes are tracked. Beyond it, new nodes are passed over until others go.
-pub const MAX_LEGACY_NODES: usize = 4_096;
+pub(crate) const MAX_LEGACY_NODES: usize = 4_096;
 
 /// The highest term that we say: half of where JavaScript stops counting, so that the fleet can go on
 /// counting without us. An election a second takes 140 million years to get here.
-pub const MAX_LEGACY_TERM: u64 = 1 << 52;
+pub(crate) const MAX_LEGACY_TERM: u64 = 1 << 52;
 
 /// The longest name of one of the fleet's nodes; a node with a longer one is not listed.
 const MAX_ID: usize = 128;
@@ -90,7 +91,7 @@ const BEST: &str = "-Infinity";
 const NO_NUMBER: &str = "NaN";
 
 /// The fleet as one of our nodes sees it.
-pub struct Legacy {
+pub(crate) struct Legacy {
     /// `<CN>/raft/`.
     topics: String,
     /// `<prefix>/<cluster>/`: how our cluster's heartbeats are marked.
@@ -107,7 +108,7 @@ pub struct Legacy {
     term: u64,
     /// A term was heard that we do not follow.
     beyond: bool,
-    view: View,
+    view: LegacyView,
     /// Whose name our heartbeats carry while there is no leader.
     last_leader: Option<Name>,
     /// The last heartbeat of ours that was heard was published by this node.
@@ -142,27 +143,27 @@ struct Unruly {
 
 /// What our cluster is, as this node sees it.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct View {
+pub(crate) struct LegacyView {
     /// The node is of a formed cluster. Before that it leaves the fleet alone.
-    pub formed: bool,
+    pub(crate) formed: bool,
     /// The leader.
-    pub leader: Option<Name>,
+    pub(crate) leader: Option<Name>,
     /// It is this node.
-    pub leads: bool,
+    pub(crate) leads: bool,
 }
 
 /// A node of the fleet that led.
 #[derive(Clone, Debug, PartialEq)]
-pub struct LegacyLeader {
+pub(crate) struct LegacyLeader {
     /// Its name.
-    pub node: String,
+    pub(crate) node: String,
     /// When it was last heard to lead.
-    pub heard_at: Time,
+    pub(crate) heard_at: Time,
 }
 
 /// What is to be done.
 #[derive(Clone, Debug, PartialEq)]
-pub enum LegacyEffect {
+pub(crate) enum LegacyEffect {
     /// Publish this at QoS 1, not retained.
     Publish {
         /// The topic.
@@ -176,7 +177,7 @@ pub enum LegacyEffect {
 
 /// Something worth telling.
 #[derive(Clone, Debug, PartialEq)]
-pub enum LegacyEvent {
+pub(crate) enum LegacyEvent {
     /// A node of the fleet came or went.
     Presence(PresenceEvent),
     /// This node of the fleet leads it, and is told to follow. Not told again before
@@ -199,7 +200,7 @@ impl Legacy {
     ///
     /// # Errors
     /// When the prefix cannot stand in a topic.
-    pub fn new(
+    pub(crate) fn new(
         prefix: &str,
         root: &str,
         me: Name,
@@ -218,7 +219,7 @@ impl Legacy {
             forget_at: None,
             term: 1,
             beyond: false,
-            view: View::default(),
+            view: LegacyView::default(),
             last_leader: None,
             keeper: false,
             beat_at: now,
@@ -232,12 +233,12 @@ impl Legacy {
     }
 
     /// The topics to subscribe to, at QoS 1.
-    pub fn subscriptions(&self) -> [String; 4] {
+    pub(crate) fn subscriptions(&self) -> [String; 4] {
         ["presence", "election", "vote", "heartbeat"].map(|kind| format!("{}{kind}", self.topics))
     }
 
     /// A session with the broker is up: another of our nodes may be keeping the fleet.
-    pub fn on_connected(&mut self, now: Time) {
+    pub(crate) fn on_connected(&mut self, now: Time) {
         self.connected = true;
         self.listen_until = Some(now + GONE);
         self.keeper = false;
@@ -248,14 +249,20 @@ impl Legacy {
     }
 
     /// The session is gone. The fleet's nodes are gone too unless they are heard again in time.
-    pub fn on_disconnected(&mut self) {
+    pub(crate) fn on_disconnected(&mut self) {
         self.connected = false;
         self.keeper = false;
         self.challenge = None;
     }
 
     /// Takes a message; false if its topic is none of the fleet's.
-    pub fn on_message(&mut self, topic: &str, payload: &[u8], retained: bool, now: Time) -> bool {
+    pub(crate) fn on_message(
+        &mut self,
+        topic: &str,
+        payload: &[u8],
+        retained: bool,
+        now: Time,
+    ) -> bool {
         let Some(kind) = topic.strip_prefix(&self.topics) else {
             return false;
         };
@@ -283,7 +290,7 @@ impl Legacy {
     }
 
     /// Takes how our cluster is by `now`, and returns what is to be done.
-    pub fn step(&mut self, view: View, now: Time) -> Vec<LegacyEffect> {
+    pub(crate) fn step(&mut self, view: LegacyView, now: Time) -> Vec<LegacyEffect> {
         if view.leader.is_some() {
             self.last_leader = view.leader.clone();
         }
@@ -304,7 +311,7 @@ impl Legacy {
     }
 
     /// When to step if nothing happens before.
-    pub fn next_deadline(&self) -> Option<Time> {
+    pub(crate) fn next_deadline(&self) -> Option<Time> {
         let publishing = self.may_publish();
         let deadlines = [
             (publishing && self.has_fleet()).then_some(self.beat_at),
@@ -316,23 +323,23 @@ impl Legacy {
     }
 
     /// The nodes of the fleet that are there, by name.
-    pub fn nodes(&self) -> impl ExactSizeIterator<Item = &str> {
+    pub(crate) fn nodes(&self) -> impl ExactSizeIterator<Item = &str> {
         self.nodes.keys().map(|id| &**id)
     }
 
     /// The same as a list of nodes shows them: in the role [`LEGACY_ROLE`], under the nearest
     /// name that a node of ours could have, and a key of their own.
-    pub fn active_nodes(&self) -> impl Iterator<Item = ActiveNode> {
+    pub(crate) fn active_nodes(&self) -> impl Iterator<Item = ActiveNode> {
         self.nodes.keys().map(|id| listed(id))
     }
 
     /// The node of the fleet that led it last, as far as this process knows.
-    pub fn leader(&self) -> Option<&LegacyLeader> {
+    pub(crate) fn leader(&self) -> Option<&LegacyLeader> {
         self.led.as_ref()
     }
 
     /// Whether a node of the fleet stood or led in the last 10 s.
-    pub fn is_unruly(&self) -> bool {
+    pub(crate) fn is_unruly(&self) -> bool {
         self.unruly.is_some()
     }
 

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use mqtt::{Answer, Delivery, DisconnectReason, Properties, PublishError, Publisher};
 use raft::{Role, Time};
 use replica::{Link, Replica};
-use status::{Knowledge, ServiceKeys, ServiceMessage, ServiceStatus, ServiceTopics};
+use status::{Knowledge, ServiceKeys, ServiceMessage, ServiceTopics};
 
 use crate::brokers::forbidden_topics::{ForbiddenTopics, may_be_for_a_message};
 use crate::brokers::links::Links;
@@ -23,7 +23,7 @@ const READ_GAP: Duration = Duration::from_millis(250);
 const RETRY: Duration = Duration::from_secs(20);
 
 pub(crate) struct ServicePublisher {
-    topics: ServiceTopics,
+    pub(super) topics: ServiceTopics,
     brokers: [Broker; Link::MAX],
     /// The revision at which the services were read.
     revision: u64,
@@ -61,11 +61,6 @@ impl ServicePublisher {
             read_at: Time(0),
             is_behind: false,
         }
-    }
-
-    /// The services in a voter's copy of the state.
-    pub(super) fn services(&self) -> Vec<ServiceStatus> {
-        self.topics.services().cloned().collect()
     }
 
     pub(super) fn on_connected(&mut self) {

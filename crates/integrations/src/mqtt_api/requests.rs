@@ -6,13 +6,15 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use integrations::{
+use integration_rules::{
     ApiAnswer, ApiCall, ApiEffect, ApiError, ApiInput, ApiMessage, ApiServer, ApiWatch, Arrival,
     Copies, ReplyTo, WriteAccess, fit_answer, request_sender,
 };
 use litemap::LiteMap;
 use mqtt::{Properties, PublishError, rt};
 use raft::Time;
+use raft_over_mqtt::__private::{NodeContext, TaskEnds, boxed, clock};
+use raft_over_mqtt::kv::Kv;
 use replica::{Link, Name, TaskEnd, Token};
 use tokio::sync::mpsc;
 use tokio::task::{AbortHandle, JoinSet};
@@ -20,12 +22,7 @@ use tokio::task::{AbortHandle, JoinSet};
 use super::MqttApi;
 use super::own_session::lock;
 use super::speaker::Speaker;
-use crate::boxed::boxed;
-use crate::clock;
-use crate::handle::shared::Shared;
 use crate::json_api::{JsonChanges, api_error, call_in_public};
-use crate::state::command::TaskEnds;
-use crate::state::kv::Kv;
 
 /// How many watches there may be, and of one sender.
 const MAX_WATCHES: usize = 256;
@@ -55,11 +52,9 @@ impl SessionStart {
 
 /// Answers requests.
 pub(super) struct Requests {
-    root: String,
     server: ApiServer,
     speaker: Speaker,
-    kv: Kv,
-    shared: Arc<Shared>,
+    node: NodeContext,
     link: Link,
     copies: Option<Arc<Mutex<Copies>>>,
     started: SessionStart,
@@ -87,18 +82,16 @@ impl Requests {
         speaker: Speaker,
         started: SessionStart,
     ) -> Option<Requests> {
-        let tag = u64::from_be_bytes(crate::brokers::setup::random().ok()?);
+        let tag = u64::from_be_bytes(raft_over_mqtt::__private::random().ok()?);
         let (task_ends, ended) = mpsc::unbounded_channel();
-        let mut server = ApiServer::new(&api.root, &api.name, access, tag);
+        let mut server = ApiServer::new(&api.node.root, &api.node.name, access, tag);
         if api.copies.is_some() {
             server = server.one_of_several();
         }
         Some(Requests {
-            root: api.root.clone(),
             server,
             speaker,
-            kv: api.kv.clone(),
-            shared: Arc::clone(&api.shared),
+            node: api.node.clone(),
             link: api.link,
             copies: api.copies.clone(),
             started,
@@ -134,7 +127,7 @@ impl Requests {
             shared_name: None,
         };
         if let Some(copies) = &self.copies
-            && request_sender(&self.root, &message.topic).is_some()
+            && request_sender(&self.node.root, &message.topic).is_some()
             && !retained
         {
             let mut copies = lock(copies);
@@ -183,7 +176,7 @@ impl Requests {
     }
 
     pub(super) fn step(&mut self, input: ApiInput) {
-        self.server.set_commit_time(self.shared.commit_time.get());
+        self.server.set_commit_time(self.node.kv.commit_time());
         for effect in self.server.step([input], clock::now()) {
             match effect {
                 ApiEffect::Publish { reply, payload } => {
@@ -191,23 +184,23 @@ impl Requests {
                 }
                 ApiEffect::Task(task) => {
                     let token = task.token;
-                    if !self.kv.begin_task(task, self.task_ends.clone()) {
+                    if !self.node.kv.begin_task(task, self.task_ends.clone()) {
                         let _ = self.task_ends.send((token, TaskEnd::NotLeader));
                     }
                 }
                 ApiEffect::Watch(watch) => self.watch(watch),
                 ApiEffect::Call(asked) => self.call(asked),
                 ApiEffect::Revoke(lease) => {
-                    let kv = self.kv.clone();
+                    let kv = self.node.kv.clone();
                     rt::spawn(boxed(async move { drop(kv.revoke(lease).await) }));
                 }
-                ApiEffect::Refused(why) => self.shared.count_rejection(why.to_owned()),
+                ApiEffect::Refused(why) => self.node.count_rejection(why.to_owned()),
             }
         }
     }
 
     fn call(&mut self, asked: ApiCall) {
-        let (speaker, kv) = (self.speaker.clone(), self.kv.clone());
+        let (speaker, kv) = (self.speaker.clone(), self.node.kv.clone());
         let has_room = self.calls.len() < MAX_CALLS;
         self.calls.spawn(boxed(async move {
             let answer = match has_room {
@@ -232,9 +225,9 @@ impl Requests {
             None => watch,
         };
         let of_one = self.watches.keys().filter(|other| other.0 == watcher.0);
-        let (speaker, kv) = (self.speaker.clone(), self.kv.clone());
+        let (speaker, kv) = (self.speaker.clone(), self.node.kv.clone());
         if self.watches.len() >= MAX_WATCHES || of_one.count() >= MAX_WATCHES_OF_ONE {
-            self.shared.count_rejection("a request: busy".to_owned());
+            self.node.count_rejection("a request: busy".to_owned());
             let refusal = ApiError::too_many().into_answer(watch.id.as_deref());
             publish(&speaker, &watch.reply, refusal.into_payload());
             return;

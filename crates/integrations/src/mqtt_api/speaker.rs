@@ -4,9 +4,9 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use mqtt::{Properties, PublishError, Publisher};
+use raft_over_mqtt::__private::ForbiddenTopics;
 
 use super::own_session::lock;
-use crate::brokers::forbidden_topics::ForbiddenTopics;
 
 /// Publishes in the session that carries requests and the mirror.
 #[derive(Clone)]

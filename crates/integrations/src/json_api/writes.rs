@@ -4,14 +4,13 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use raft_over_mqtt::__private::clock;
+use raft_over_mqtt::kv::Kv;
+use raft_over_mqtt::{Error, Result};
 use replica::{
     Action, ActionResult, Condition, KeyRange, KeyValue, LeaseId, RangeReading, RangeRequest,
     RecordLease, Target, TaskEnd, Transacted, Transaction, WriteId,
 };
-
-use crate::clock;
-use crate::error::{Error, Result};
-use crate::state::kv::Kv;
 
 #[derive(Debug)]
 pub(super) struct Writes {

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use integrations::ApiAnswer;
+use integration_rules::ApiAnswer;
+use raft_over_mqtt::kv::{Kv, Watch};
 use replica::{Cursor, KeyRange};
 use tokio::time::{Instant, timeout_at};
 
 use super::calls::api_error;
-use crate::state::kv::{Kv, Watch};
 
 /// Answers a watch until its time is over.
 #[derive(Debug)]

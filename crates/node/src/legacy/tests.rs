@@ -7,13 +7,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::{
-    LEGACY_ROLE, Legacy, LegacyEffect, LegacyEvent, LegacyView, MAX_LEGACY_NODES, MAX_LEGACY_TERM,
-};
 use raft::Time;
 use replica::{Name, PresenceEvent};
 use testkit::{DEFAULT_METRIC, LegacyNode, LegacyState};
 use testsize::sample;
+
+use super::{
+    LEGACY_ROLE, Legacy, LegacyEffect, LegacyEvent, LegacyView, MAX_LEGACY_NODES, MAX_LEGACY_TERM,
+};
 
 const DELAY: Duration = Duration::from_millis(5);
 const HEARTBEAT: &str = "plant/raft/heartbeat";

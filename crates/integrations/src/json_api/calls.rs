@@ -5,13 +5,14 @@
 
 use std::time::Duration;
 
-use integrations::{ApiAnswer, ApiError, Call};
+use integration_rules::{ApiAnswer, ApiError, Call};
+use raft_over_mqtt::kv::Kv;
+use raft_over_mqtt::service::Order;
+use raft_over_mqtt::{Error, ErrorKind, Result};
 use replica::LeaseId;
 use serde_json::json;
-use service::Order;
 
-use crate::error::{Error, ErrorKind, Result};
-use crate::state::kv::Kv;
+use super::places::keep_place;
 
 /// How many leases an answer lists.
 const MAX_LEASES: usize = 200;
@@ -30,7 +31,7 @@ pub(crate) async fn call(kv: &Kv, call: &Call) -> Result<ApiAnswer> {
     let answer = ApiAnswer::default();
     Ok(match call {
         Call::Keep(place) => {
-            let position = kv.keep_place(place).await?;
+            let position = keep_place(kv, place).await?;
             answer
                 .with("held", position.ahead < place.permits.unwrap_or(1) as usize)
                 .with("ahead", position.ahead)

@@ -8,7 +8,8 @@
 //! this module accesses the state like any other client, without special rights.
 
 mod carrier;
-pub(crate) mod own_session;
+pub(crate) mod extension;
+mod own_session;
 mod remembered;
 mod requests;
 mod speaker;
@@ -18,28 +19,20 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use integrations::{ApiInput, Copies, Mirror, Retain, WriteAccess, request_filter};
+use carrier::{Carrier, try_second};
+use integration_rules::{ApiInput, Copies, Mirror, Retain, WriteAccess, request_filter};
 use mqtt::{Properties, PublishError, Qos, SessionEpoch};
+use own_session::{OwnSession, lock};
 use raft::{Role, Time};
-use replica::{KeyEvent, KeyRange, KeyValue, Link, Name};
+use raft_over_mqtt::__private::{ForbiddenTopics, LASTING, NodeContext, boxed, clock, refused};
+use raft_over_mqtt::kv::Kv;
+use raft_over_mqtt::{Error, Status};
+use replica::{KeyEvent, KeyRange, KeyValue, Link};
+use requests::{Requests, SessionStart};
+use speaker::Speaker;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
-
-use crate::boxed::boxed;
-use crate::brokers::client_id::ClientId;
-use crate::brokers::forbidden_topics::ForbiddenTopics;
-use crate::clock;
-use crate::error::Error;
-use crate::handle::shared::Shared;
-use crate::handle::status::Status;
-use crate::log::outage::LASTING;
-use crate::log::{self, Log};
-use crate::state::kv::Kv;
-use carrier::{Carrier, try_second};
-use own_session::{OwnSession, lock};
-use requests::{Requests, SessionStart};
-use speaker::Speaker;
 
 /// How many pieces of news of the mirrored keys may wait.
 const FEED: usize = 64;
@@ -64,28 +57,19 @@ pub(crate) struct MqttApi {
     pub(crate) link: Link,
     /// Requests seen at any of the brokers; `None` if there is only one.
     pub(crate) copies: Option<Arc<Mutex<Copies>>>,
-    /// `<prefix>/<cluster>`.
-    pub(crate) root: String,
-    /// The node's.
-    pub(crate) name: Name,
     /// The node's session with that broker.
     pub(crate) own: Arc<OwnSession>,
     /// The topics that this broker has shown to forbid.
     pub(crate) forbidden: Arc<Mutex<ForbiddenTopics>>,
-    /// The base of the sessions' client ids; `None`: they are random.
-    pub(crate) client_id: Option<ClientId>,
     /// The prefix of random client ids.
     pub(crate) drawn_id: String,
-    /// A handle that does not keep the node running.
-    pub(crate) kv: Kv,
-    pub(crate) shared: Arc<Shared>,
-    pub(crate) log: Log,
+    pub(crate) node: NodeContext,
 }
 
 impl MqttApi {
     /// Goes on until it is dropped.
     pub(crate) async fn run(self) {
-        let mut status = self.shared.status.subscribe();
+        let mut status = self.node.watch_status();
         let mut told = Told::default();
         let is_asked = self.access.is_some() || !self.prefixes.is_empty();
         if !self.own.is_only() {
@@ -98,7 +82,7 @@ impl MqttApi {
             };
             try_second(&self.own, options, ids, is_needed).await;
         }
-        self.shared.tried_session(self.own.is_only());
+        self.node.tried_session(self.own.is_only());
         if !is_asked {
             return;
         }
@@ -106,7 +90,7 @@ impl MqttApi {
             until(&mut status, leads).await;
             self.lead(leadership, &mut status, &mut told).await;
             if self.own.is_only() {
-                self.shared.tried_session(true);
+                self.node.tried_session(true);
             }
         }
     }
@@ -188,7 +172,11 @@ impl MqttApi {
         &self,
         leadership: u64,
     ) -> impl Fn(SessionEpoch) -> String + Clone + Send + Sync + 'static {
-        let (given, drawn, link) = (self.client_id.clone(), self.drawn_id.clone(), self.link);
+        let (given, drawn, link) = (
+            self.node.client_id.clone(),
+            self.drawn_id.clone(),
+            self.link,
+        );
         move |epoch| match &given {
             Some(id) => id.of_second(link),
             None => format!("{drawn}-out-{leadership}-{}", epoch.0),
@@ -196,12 +184,15 @@ impl MqttApi {
     }
 
     fn mirror(&self) -> Option<Mirror> {
-        let mirror = || Mirror::new(&self.root, self.prefixes.iter().cloned());
+        let mirror = || Mirror::new(&self.node.root, self.prefixes.iter().cloned());
         (!self.prefixes.is_empty()).then(mirror)
     }
 
     fn subscriptions(&self, mirror: &Option<Mirror>) -> Vec<(String, Qos)> {
-        let requests = self.access.is_some().then(|| request_filter(&self.root));
+        let requests = self
+            .access
+            .is_some()
+            .then(|| request_filter(&self.node.root));
         let mirror = mirror.as_ref().map(Mirror::filter);
         let filters = requests.into_iter().chain(mirror);
         filters.map(|filter| (filter, Qos::AtLeastOnce)).collect()
@@ -261,7 +252,7 @@ impl MqttApi {
                 ),
             ),
             mqtt::Event::PublishRefused { topic, answer } => {
-                if let Some(fault) = log::refused("the broker", &topic, &answer) {
+                if let Some(fault) = refused("the broker", &topic, &answer) {
                     self.tell(told, fault);
                 }
             }
@@ -288,7 +279,7 @@ impl MqttApi {
 
     fn tell(&self, told: &mut Told, what: String) {
         if told.is_news(&what) {
-            self.log.warn(&what);
+            self.node.log.warn(&what);
         }
     }
 
@@ -297,10 +288,15 @@ impl MqttApi {
         let (sender, receiver) = mpsc::channel(FEED);
         let mut feeds = JoinSet::new();
         for (number, range) in mirror.iter().flat_map(Mirror::ranges).enumerate() {
-            feeds.spawn(boxed(feed(self.kv.clone(), number, range, sender.clone())));
+            feeds.spawn(boxed(feed(
+                self.node.kv.clone(),
+                number,
+                range,
+                sender.clone(),
+            )));
         }
         if mirror.is_some() {
-            let (kv, prefixes) = (self.kv.clone(), self.prefixes.clone());
+            let (kv, prefixes) = (self.node.kv.clone(), self.prefixes.clone());
             feeds.spawn(boxed(remembered::remember(kv, prefixes, sender)));
         }
         (feeds, receiver)

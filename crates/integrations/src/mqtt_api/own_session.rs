@@ -9,10 +9,8 @@ use std::time::Duration;
 
 use mqtt::{DisconnectReason, Event, Publisher};
 use raft::Time;
+use raft_over_mqtt::__private::{Log, clock};
 use tokio::sync::{mpsc, watch};
-
-use crate::clock;
-use crate::log::Log;
 
 /// How many bytes of messages may wait to be taken; what comes beyond is dropped.
 const MAX_WAITING: usize = 4 << 20;

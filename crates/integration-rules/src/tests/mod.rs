@@ -1,4 +1,3 @@
 //! Tests of the integrations through their public interface.
 
 mod homeassistant;
-mod legacy;

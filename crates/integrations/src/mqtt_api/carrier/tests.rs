@@ -3,11 +3,11 @@
 use std::sync::atomic::AtomicU32;
 
 use mqtt::broker::EmbeddedBroker;
+use raft_over_mqtt::__private::Log;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 
 use super::*;
-use crate::log::Log;
 
 const PATIENCE: Duration = Duration::from_secs(30);
 
@@ -35,10 +35,7 @@ fn options_for(url: &str) -> mqtt::Options {
 fn own_session(options: &mqtt::Options) -> Arc<OwnSession> {
     let setup = |_| SessionSetup::without_will("gw-1", Vec::new());
     let (publisher, _) = mqtt::connect(options.clone(), setup).expect("valid options");
-    let log = Log {
-        node: "gw-1".into(),
-        ..Log::default()
-    };
+    let log = Log::default();
     Arc::new(OwnSession::new(&publisher, "raft/plant-a", false, log))
 }
 

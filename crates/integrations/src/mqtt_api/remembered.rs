@@ -9,14 +9,14 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use integrations::MirrorRecord;
+use integration_rules::MirrorRecord;
+use raft_over_mqtt::kv::Kv;
+use raft_over_mqtt::{Error, Result};
 use replica::{Action, Cursor, KeyEvent, KeyRange, Transaction};
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 
 use super::{FEED_RETRY, News};
-use crate::error::{Error, Result};
-use crate::state::kv::Kv;
 
 /// How often the revision in the record is looked at. Also the time in which a mirror removes what is
 /// gone, before that is forgotten.

@@ -1,20 +1,16 @@
-//! Removing a cluster from Home Assistant: what a process that is no node does, without any key.
+//! Removes a cluster from Home Assistant. This needs neither a node nor the cluster key.
 
 use std::time::Duration;
 
 use bytes::Bytes;
-use integrations::Withdrawal;
+use integration_rules::Withdrawal;
 use mqtt::{Answer, PublishError, Publisher};
+use raft_over_mqtt::__private::{ClientId, checked, plain_session, random};
+use raft_over_mqtt::config::Timeout;
+use raft_over_mqtt::{Error, Mqtt, Result};
 use replica::{Publish, Topics};
 
-use crate::brokers::client_id::ClientId;
-use crate::brokers::connection::Mqtt;
-use crate::brokers::setup::{checked, plain_session, random};
-use crate::error::{Error, Result};
-use crate::timeout::Timeout;
-
-/// The kind of prefix, for errors.
-pub(crate) const HOME_ASSISTANT: &str = "Home Assistant";
+use crate::home_assistant::invalid_prefix;
 
 const THROTTLED_PAUSE: Duration = Duration::from_millis(550);
 
@@ -35,18 +31,14 @@ pub async fn remove_from_home_assistant(
     let timeout = timeout.into();
     let mqtt = mqtt.needing_broker()?.with_patience(timeout);
     let topics = Topics::new(prefix, &checked("cluster", cluster)?)?;
-    let wrong = |source| Error::OtherPrefix {
-        what: HOME_ASSISTANT,
-        prefix: discovery_prefix.to_owned(),
-        source,
-    };
-    let withdrawal = Withdrawal::of(discovery_prefix, &topics).map_err(wrong)?;
-    let id = mqtt.client_id.map_or_else(
+    let withdrawal = Withdrawal::of(discovery_prefix, &topics)
+        .map_err(|source| invalid_prefix(discovery_prefix, source))?;
+    let id = mqtt.given_client_id().cloned().map_or_else(
         || Ok::<_, Error>(format!("client-{:016x}", u64::from_be_bytes(random()?))),
         |ClientId(id)| Ok(id),
     )?;
     let mut done = Ok(());
-    for options in mqtt.brokers {
+    for options in mqtt.split().map(|broker| broker.first()) {
         // Of several brokers one may be down: the device is removed where it can be.
         done = done.and(withdraw(options, &withdrawal, &id, timeout).await);
     }

@@ -17,15 +17,15 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use integrations::{Allowance, Bucket};
+use integration_rules::{Allowance, Bucket};
 use mqtt::{DisconnectReason, Event, Events, Publisher, Qos, SessionEpoch, SessionSetup};
 use raft::Time;
+use raft_over_mqtt::__private::clock;
+use raft_over_mqtt::Result;
 use tokio::time::Instant;
 
 use super::own_session::{AFTERMATH, ListenerEvents, OwnSession, SessionEnd, may_be_a_takeover};
 use super::requests::SessionStart;
-use crate::clock;
-use crate::error::Result;
 
 #[cfg(test)]
 mod tests;
