@@ -16,26 +16,25 @@ pub use crate::brokers::session_trial::SessionTrial;
 pub use crate::brokers::setup::{checked, plain_session, random, subscriptions};
 pub use crate::brokers::topic_watch::{Heard, TopicWatch};
 pub use crate::clock::nap;
-pub use crate::extension::{Broker, Extension, ExtensionSettings, NodeContext, Step};
+pub use crate::coordination::lock::queue::check_permits;
+pub use crate::fence_command::fence_process_group;
+pub use crate::files::abandoned::remove_abandoned;
 pub use crate::files::archive::{check_snapshot_path, is_unused_data_dir, replace_file};
-pub use crate::handle::builder::STALL_TIMEOUT;
-pub use crate::handle::ending::Ending;
-pub use crate::handle::leadership::{FINISH_TIMEOUT, Running};
-pub use crate::handle::worker::Worker;
-pub use crate::log::outage::LASTING;
-pub use crate::log::outage::Outage;
+pub use crate::files::dir_names::dir_named;
+pub use crate::kv::command::TaskEnds;
+pub use crate::log::outage::{LASTING, Outage};
 pub use crate::log::stderr::WarningLimit;
 pub use crate::log::{Log, refused};
-pub use crate::recipes::lock::queue::check_permits;
-pub use crate::runtime::abandoned::remove_abandoned;
-pub use crate::runtime::dir_names::dir_named;
-pub use crate::runtime::fence::fence_process_group;
+pub use crate::node::builder::STALL_TIMEOUT;
+pub use crate::node::ending::Ending;
+pub use crate::node::extension::{Broker, Extension, ExtensionSettings, NodeContext, Step};
+pub use crate::node::leadership::{FINISH_TIMEOUT, Running};
+pub use crate::node::worker::Worker;
 pub use crate::runtime::system_state::is_stopping as is_system_stopping;
 #[cfg(all(unix, feature = "sync-dir"))]
 pub use crate::service::files::{Pause, PlannedChoice, Program, mark_added, size_warning};
 #[cfg(feature = "services")]
 pub use crate::service::resources::ServiceResources;
-pub use crate::state::command::TaskEnds;
 pub use crate::terms::{Language, in_own_terms};
 
 /// The node's clocks, which follow virtual time in tests.
@@ -62,19 +61,19 @@ pub fn fail_consumer(node: &crate::RaftNode, name: &str) {
 
 /// Declares that a handler never blocks its thread, which saves a switch of threads on a runtime with one worker.
 pub fn never_blocks(
-    mut options: crate::messaging::ConsumeOptions,
-) -> crate::messaging::ConsumeOptions {
+    mut options: crate::consumer::ConsumeOptions,
+) -> crate::consumer::ConsumeOptions {
     options.never_blocks = true;
     options
 }
 
 /// Stops the clock of a handler's timeout until the result is dropped, for a package whose program is not ready yet.
-pub fn pause_timeout(out: &crate::messaging::Output) -> impl Send + use<> {
+pub fn pause_timeout(out: &crate::consumer::Output) -> impl Send + use<> {
     out.pause_timeout()
 }
 
 /// Declares that a package's handler is running, until the result is dropped.
-pub fn handler_runs(out: &crate::messaging::Output) -> Option<Running> {
+pub fn handler_runs(out: &crate::consumer::Output) -> Option<Running> {
     Some(out.leadership()?.running())
 }
 

@@ -6,10 +6,10 @@ use std::time::Duration;
 use replica::{Change, Members};
 
 use crate::client::Client;
+use crate::coordination::contender::{Claim, Contender};
 use crate::error::{Error, Result};
-use crate::handle::node::RaftNode;
-use crate::recipes::contender::{Claim, Contender};
-use crate::state::kv::Kv;
+use crate::kv::Kv;
+use crate::node::RaftNode;
 
 /// How long a node may take to say that it leads, on a fast link.
 const LEADER_WAIT: Duration = Duration::from_secs(1);

@@ -27,6 +27,6 @@ pub use mqtt::Version;
 #[doc(inline)]
 pub use replica::{Autopilot, Failover, HandOver, KeyRing};
 
-pub use crate::handle::builder::{DEFAULT_CLUSTER, DEFAULT_PREFIX, REQUEST_TIMEOUT};
 pub use crate::log::LogFunction;
+pub use crate::node::builder::{DEFAULT_CLUSTER, DEFAULT_PREFIX, REQUEST_TIMEOUT};
 pub use crate::timeout::Timeout;

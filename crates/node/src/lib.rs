@@ -31,7 +31,7 @@
 //! A broker on another machine also needs a [cluster key](NodeBuilder::cluster_key), and a clustered or bridged one needs
 //! [`replicas`](NodeBuilder::replicas).
 //!
-#![doc = include_str!("handle/exclusive_work.md")]
+#![doc = include_str!("node/exclusive_work.md")]
 //!
 //! # Where to go next
 //!
@@ -69,20 +69,20 @@
 )]
 
 // The API reference lists a type's methods in the order of their modules. The blank lines keep rustfmt from sorting these.
-mod handle;
+mod node;
 mod runtime;
-mod state;
 
-mod recipes;
+pub mod kv;
+
+mod consumer;
+pub mod coordination;
 
 #[doc(hidden)]
 pub mod __private;
 pub mod admin;
 pub mod blocking;
 pub mod config;
-pub mod coordination;
 pub mod error;
-pub mod kv;
 pub mod messaging;
 pub mod presence;
 #[cfg(feature = "services")]
@@ -98,15 +98,17 @@ mod client;
 mod clock;
 mod cluster;
 mod direct;
-mod extension;
+mod fence_command;
 mod files;
 mod legacy;
 #[cfg(unix)]
 mod local_socket;
 mod log;
 mod metrics;
+mod mutex;
 mod settings;
 mod sys;
+mod tenure;
 mod terms;
 mod timeout;
 
@@ -118,13 +120,13 @@ pub use cluster::{Cluster, Leader};
 #[doc(inline)]
 pub use error::{Error, ErrorKind, Result};
 pub use files::key_file::KeyFile;
-pub use handle::builder::NodeBuilder;
-pub use handle::leadership::Leadership;
-pub use handle::node::RaftNode;
-pub use handle::status::Status;
 #[cfg(feature = "broker")]
 #[doc(inline)]
 pub use mqtt::broker;
+pub use node::RaftNode;
+pub use node::builder::NodeBuilder;
+pub use node::leadership::Leadership;
+pub use node::status::Status;
 #[doc(inline)]
 pub use raft::{LeadershipToken, Role};
 #[doc(inline)]

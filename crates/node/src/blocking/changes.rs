@@ -9,8 +9,9 @@ use replica::KeyEvent;
 
 use crate::blocking::driver::Driver;
 use crate::error::Result;
-use crate::handle::presence::{self, PresenceChange};
-use crate::state::kv;
+use crate::kv;
+use crate::presence;
+use crate::presence::manager::PresenceChange;
 
 /// An iterator over the presence changes of other nodes, from
 /// [`RaftNode::presence_changes`](super::RaftNode::presence_changes).

@@ -11,8 +11,8 @@ use tokio::runtime::Handle;
 
 use crate::background::Background;
 use crate::error::{Error, Result};
-use crate::handle::builder::NodeBuilder;
-use crate::handle::node::RaftNode;
+use crate::node::RaftNode;
+use crate::node::builder::NodeBuilder;
 
 /// A node and the runtime of its tasks. Dropping it shuts the node down.
 #[derive(Debug)]

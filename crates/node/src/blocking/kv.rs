@@ -8,7 +8,7 @@ use replica::{KeyRange, KeyValue, Transacted, Transaction, Written};
 use crate::blocking::driver::Runtime;
 use crate::blocking::node::copy;
 use crate::error::Result;
-use crate::state::kv;
+use crate::kv;
 
 /// The cluster's keys, from [`Leadership::kv`](super::Leadership::kv) or [`Output::kv`](super::Output::kv).
 ///

@@ -13,9 +13,9 @@ use crate::blocking::driver::Driver;
 use crate::blocking::kv::Kv;
 use crate::blocking::messaging::Messaging;
 use crate::error::{Error, Result};
-use crate::handle::leadership::{self, Running};
-use crate::handle::shared::lock;
-use crate::handle::worker::{Polling, Worker};
+use crate::mutex::lock;
+use crate::node::leadership::{self, Running};
+use crate::node::worker::{Polling, Worker};
 
 /// The right to act as the only leader, which [`RaftNode::try_lead`](super::RaftNode::try_lead) passes to its work.
 pub struct Leadership<'a> {

@@ -11,8 +11,9 @@ use crate::blocking::changes::received;
 use crate::blocking::driver::Runtime;
 use crate::blocking::kv::Kv;
 use crate::brokers::connection::Mqtt;
+use crate::consumer::ConsumeOptions;
 use crate::error::{Error, Result};
-use crate::messaging::{self, ConsumeOptions, LastWill, Message, Properties, PublishOptions, Qos};
+use crate::messaging::{self, LastWill, Message, Properties, PublishOptions, Qos};
 
 /// # Messages and health
 impl RaftNode {

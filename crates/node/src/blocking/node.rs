@@ -10,11 +10,11 @@ use crate::blocking::changes::{PresenceChanges, Watch};
 use crate::blocking::driver::Driver;
 use crate::blocking::leadership::{self, Leadership};
 use crate::error::{Error, Result};
-use crate::handle::builder::NodeBuilder;
-use crate::handle::lead::{is_err, unless_closed};
-use crate::handle::node;
-use crate::handle::status::Status;
-use crate::handle::worker::Worker;
+use crate::node;
+use crate::node::builder::NodeBuilder;
+use crate::node::lead::{is_err, unless_closed};
+use crate::node::status::Status;
+use crate::node::worker::Worker;
 
 /// A node that runs on its own thread, from [`NodeBuilder::start_blocking`].
 ///

@@ -167,13 +167,13 @@ impl SessionTrial {
 }
 
 /// A single connection.
-pub(super) struct Client {
-    pub(super) publisher: Publisher,
+pub(crate) struct Client {
+    pub(crate) publisher: Publisher,
     events: Events,
 }
 
 impl Client {
-    pub(super) async fn connect(options: Options, id: &str) -> Option<Client> {
+    pub(crate) async fn connect(options: Options, id: &str) -> Option<Client> {
         let setup = SessionSetup::without_will(id, Vec::new());
         let (publisher, events) = mqtt::connect(options, move |_| setup.clone()).ok()?;
         let mut client = Client { publisher, events };

@@ -17,8 +17,8 @@ use crate::brokers::links::{Links, Reached};
 use crate::brokers::setup::random;
 use crate::clock;
 use crate::error::{Error, Result};
-use crate::state::commit_time::CommitTime;
-use crate::state::renewals::Renewals;
+use crate::kv::commit_time::CommitTime;
+use crate::kv::renewals::Renewals;
 use crate::timeout::{Timeout, deadline_in};
 
 /// How long the farewell may take after the time is up: a broker that answers needs a part of it.

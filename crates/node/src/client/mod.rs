@@ -22,24 +22,24 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use bytes::Bytes;
+use engine::{Contact, Engine, Observed, Target};
 use mqtt::rt;
 use replica::{Change, KeyRing, Members, Reading, Survey};
+use survey::Surveyor;
+use task::{Order, Task};
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 
 use crate::boxed::{Boxed, boxed};
 use crate::brokers::connection::Mqtt;
 use crate::brokers::setup::checked;
 use crate::error::{Error, Result};
+use crate::kv::command::Ask;
+use crate::kv::commit_time::CommitTime;
+use crate::kv::renewals::Renewals;
+use crate::kv::{Asks, FirstAnswer, Kv};
 use crate::log::Log;
 use crate::messaging::{Endpoint, Messaging};
-use crate::state::command::Ask;
-use crate::state::commit_time::CommitTime;
-use crate::state::kv::{Asks, FirstAnswer, Kv};
-use crate::state::renewals::Renewals;
 use crate::timeout::Timeout;
-use engine::{Contact, Engine, Observed, Target};
-use survey::Surveyor;
-use task::{Order, Task};
 
 /// How many questions may wait for the task before callers wait too.
 const ASKS: usize = 1_024;

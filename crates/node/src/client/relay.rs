@@ -20,9 +20,9 @@ use super::engine::{Engine, Observed, Target};
 use super::task::{Order, Task};
 use crate::clock;
 use crate::error::{Error, Result};
+use crate::kv::callers::is_cancellable;
+use crate::kv::command::{Ask, REPLACED};
 use crate::local_socket::LocalSocket;
-use crate::state::callers::is_cancellable;
-use crate::state::command::{Ask, REPLACED};
 
 /// How long after a request's deadline the node's reply is waited for, which knows the better reason.
 const REPLY_MARGIN: Duration = Duration::from_millis(50);

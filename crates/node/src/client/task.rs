@@ -7,9 +7,9 @@ use replica::{ClientEffect, ClientEvent, ClientInput, KeyRing, Reading, Token};
 use tokio::sync::{mpsc, oneshot};
 
 use super::engine::Engine;
-use crate::state::callers::Callers;
-use crate::state::command::Ask;
-use crate::state::watchers::Watchers;
+use crate::kv::callers::Callers;
+use crate::kv::command::Ask;
+use crate::kv::watchers::Watchers;
 
 /// How many questions are taken at once: thousands that hear of one change ask for the next together.
 const ASKS: usize = 256;

@@ -5,7 +5,7 @@ use replica::{Loss, PairEvent, Tiebreaker};
 use tracing::Level;
 
 use super::{ClusterLog, Fields};
-use crate::runtime::fence::{Outcome, Unconfirmed};
+use crate::fence_command::{Outcome, Unconfirmed};
 
 impl ClusterLog {
     pub(crate) fn fencing(&mut self, peer: &str, now: Time) {

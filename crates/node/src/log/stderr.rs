@@ -7,9 +7,9 @@ use std::sync::mpsc::{SyncSender, sync_channel};
 use tracing::subscriber::NoSubscriber;
 
 use crate::clock;
-use crate::handle::shared::lock;
 use crate::log::history::LogLine;
 use crate::log::repeats::Repeats;
+use crate::mutex::lock;
 
 /// How many lines may wait for a reader that is slow. Further ones are dropped.
 const QUEUED_LINES: usize = 32;

@@ -2,11 +2,8 @@
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
-use super::MessagingError;
+use crate::error::messaging::{MAX_QUEUED_BYTES, MessagingError};
 use crate::log::Log;
-
-/// The most bytes that may wait.
-pub(super) const MAX_BYTES: usize = 128 << 20;
 
 /// What each message counts in addition to its own size, for the call that waits with it.
 const OVERHEAD: usize = 1024;
@@ -26,7 +23,7 @@ impl Backlog {
     pub(super) fn reserve(&self, size: usize, log: &Log) -> Result<Reserved<'_>, MessagingError> {
         let reserved = Reserved(self, size + OVERHEAD);
         let before = self.bytes.fetch_add(reserved.1, Ordering::Relaxed);
-        if before == 0 || before + reserved.1 <= MAX_BYTES {
+        if before == 0 || before + reserved.1 <= MAX_QUEUED_BYTES {
             return Ok(reserved);
         }
         if !self.has_overflowed.swap(true, Ordering::Relaxed) {

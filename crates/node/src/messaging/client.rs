@@ -16,9 +16,9 @@ use super::will::Registered;
 use super::{Endpoint, LastWill, Message, Properties, PublishOptions, Subscription, filter};
 use crate::brokers::connection::Mqtt;
 use crate::error::{Error, Result};
-use crate::handle::leadership::Tenure;
-use crate::handle::shared::lock;
 use crate::log::Log;
+use crate::mutex::lock;
+use crate::tenure::Tenure;
 
 /// An MQTT client, from [`RaftNode::messaging`](crate::RaftNode::messaging),
 /// [`Client::messaging`](crate::Client::messaging) or [`Mqtt::messaging`].
@@ -78,7 +78,7 @@ impl Messaging {
     ///
     /// # Errors
     /// Fails if the topic is invalid, if the broker refuses the message or the login, or if the client is closed.
-    /// Fails with [`QueueFull`](super::MessagingError::QueueFull) while 128 MiB are waiting for the broker.
+    /// Fails with [`QueueFull`](crate::messaging::MessagingError::QueueFull) while 128 MiB are waiting for the broker.
     pub async fn publish(&self, topic: impl AsRef<str>, payload: impl AsRef<[u8]>) -> Result<()> {
         self.publish_with(topic, payload, PublishOptions::default())
             .await

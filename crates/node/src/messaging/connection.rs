@@ -14,9 +14,9 @@ use super::subscription::Route;
 use super::{Endpoint, Message, filter};
 use crate::boxed::boxed;
 use crate::error::{Error, Result};
-use crate::handle::leadership::Tenure;
-use crate::handle::shared::lock;
 use crate::log::outage::Outage;
+use crate::mutex::lock;
+use crate::tenure::Tenure;
 
 /// How long a connection that is closing waits for the broker to accept the next message.
 const DRAIN_PATIENCE: Duration = Duration::from_secs(5);

@@ -4,12 +4,12 @@ use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use super::message::MessagingError;
 use super::traits::BrokerTraits;
 use crate::brokers::client_id::ClientId;
 use crate::brokers::connection::Mqtt;
 use crate::brokers::setup::random;
 use crate::error::Result;
+use crate::error::messaging::MessagingError;
 use crate::log::Log;
 
 /// How long the broker may be silent. It cannot answer a ping while a large message is crossing a slow link.
@@ -18,9 +18,9 @@ const PROGRESS_TIMEOUT: Duration = Duration::from_secs(60);
 pub(crate) struct Endpoint {
     pub(crate) mqtt: Mqtt,
     pub(crate) log: Log,
-    pub(super) traits: BrokerTraits,
+    pub(crate) traits: BrokerTraits,
     /// The program is ending with an error, so closing publishes its Last Will.
-    pub(super) has_failed: Arc<AtomicBool>,
+    pub(crate) has_failed: Arc<AtomicBool>,
     /// Whether another connection would end that of the node or client.
     has_one_connection: OnceLock<bool>,
 }
@@ -38,7 +38,7 @@ impl Endpoint {
         }
     }
 
-    pub(super) fn broker_count(&self) -> usize {
+    pub(crate) fn broker_count(&self) -> usize {
         self.mqtt.brokers.len() - self.mqtt.nodes().count()
     }
 

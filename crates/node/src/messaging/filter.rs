@@ -5,7 +5,7 @@ use mqtt::ordered::CallError;
 use super::message::{call_error, check_characters};
 use crate::error::Result;
 
-pub(super) fn check(filter: &str) -> Result<()> {
+pub(crate) fn check(filter: &str) -> Result<()> {
     check_characters(filter)?;
     match mqtt::is_topic_filter(filter) {
         true => Ok(()),
@@ -17,17 +17,17 @@ pub(super) fn check(filter: &str) -> Result<()> {
 }
 
 /// Whether a broker may deliver `topic` for this filter. RabbitMQ turns dots into slashes.
-pub(super) fn matches(filter: &str, topic: &str) -> bool {
+pub(crate) fn matches(filter: &str, topic: &str) -> bool {
     covers(filter, topic) || filter.contains('.') && covers(&filter.replace('.', "/"), topic)
 }
 
 /// Whether `wide` matches every topic that `narrow` matches.
-pub(super) fn covers(wide: &str, narrow: &str) -> bool {
+pub(crate) fn covers(wide: &str, narrow: &str) -> bool {
     compare(wide, narrow, false)
 }
 
 /// Whether some topic matches both filters.
-pub(super) fn overlap(one: &str, other: &str) -> bool {
+pub(crate) fn overlap(one: &str, other: &str) -> bool {
     compare(one, other, true)
 }
 
@@ -50,7 +50,7 @@ fn compare(one: &str, other: &str, is_symmetric: bool) -> bool {
 }
 
 /// Whether the filter asks for a shared subscription.
-pub(super) fn is_shared(filter: &str) -> bool {
+pub(crate) fn is_shared(filter: &str) -> bool {
     without_group(filter).len() < filter.len()
 }
 

@@ -7,7 +7,8 @@ use bytes::Bytes;
 use mqtt::ordered::CallError;
 use mqtt::{Incoming, Properties, PublishError, Qos};
 
-use crate::error::{Error, ErrorKind};
+use crate::error::Error;
+use crate::error::messaging::MessagingError;
 
 /// A message from the broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,7 +21,7 @@ pub struct Message {
     /// The QoS with which it arrived.
     pub qos: Qos,
     /// Whether the broker had retained it from before the subscription, or with
-    /// [`retain_as_published`](super::ConsumeOptions::retain_as_published) whether the publisher has set the flag.
+    /// [`retain_as_published`](crate::messaging::ConsumeOptions::retain_as_published) whether the publisher has set the flag.
     pub retained: bool,
     /// Whether this or another node may already have handled this delivery, as before a failover or a retry. It is
     /// also set for messages that were only waiting, so it is no reason to skip one.
@@ -31,7 +32,7 @@ pub struct Message {
     ///   [`Messaging::publish`](super::Messaging::publish) does.
     /// - The publisher is another consumer's handler, which ran twice.
     /// - The broker crashed, and restored a file from before it had delivered the message.
-    /// - The option [`retained`](super::ConsumeOptions::retained) passed it to the handler too.
+    /// - The option [`retained`](crate::messaging::ConsumeOptions::retained) passed it to the handler too.
     ///
     /// Only an id in the message itself reveals all of these.
     pub redelivered: bool,
@@ -51,7 +52,7 @@ impl Message {
     }
 
     /// Returns the topic and the properties of a reply.
-    pub(super) fn reply_address(&self) -> Result<(&str, Properties), MessagingError> {
+    pub(crate) fn reply_address(&self) -> Result<(&str, Properties), MessagingError> {
         let Some(topic) = &self.properties.response_topic else {
             return Err(MessagingError::Invalid(format!(
                 "the message on {:?} has no response topic, which needs MQTT 5 at both ends",
@@ -68,11 +69,11 @@ impl Message {
         ))
     }
 
-    pub(super) fn checksum(&self) -> u32 {
+    pub(crate) fn checksum(&self) -> u32 {
         checksum(&self.topic, &self.payload)
     }
 
-    pub(super) fn new(incoming: Incoming) -> Message {
+    pub(crate) fn new(incoming: Incoming) -> Message {
         Message {
             topic: incoming.topic,
             payload: incoming.payload,
@@ -87,7 +88,7 @@ impl Message {
     }
 }
 
-pub(super) fn checksum(topic: &str, payload: &[u8]) -> u32 {
+pub(crate) fn checksum(topic: &str, payload: &[u8]) -> u32 {
     let mut hasher = crc32fast::Hasher::new();
     hasher.update(topic.as_bytes());
     hasher.update(&[0]);
@@ -96,14 +97,14 @@ pub(super) fn checksum(topic: &str, payload: &[u8]) -> u32 {
 }
 
 /// The warning for [`mqtt::Event::PropertiesDropped`].
-pub(super) const PROPERTIES_DROPPED: &str = "a message was published without its properties, because the connection uses MQTT 3.1.1; \
+pub(crate) const PROPERTIES_DROPPED: &str = "a message was published without its properties, because the connection uses MQTT 3.1.1; \
      they need MQTT 5 here and at the broker";
 
 /// How to publish a message. The default is QoS 1, not retained.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PublishOptions {
-    pub(super) qos: Qos,
-    pub(super) retain: bool,
+    pub(crate) qos: Qos,
+    pub(crate) retain: bool,
 }
 
 impl Default for PublishOptions {
@@ -129,82 +130,11 @@ impl PublishOptions {
     }
 }
 
-/// The details of [`Error::Messaging`].
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
-pub enum MessagingError {
-    /// A topic, a filter or a setting is invalid.
-    #[error("{0}")]
-    Invalid(String),
-    /// The message exceeds the limit that the broker has announced.
-    #[error("a message of {size} bytes exceeds the broker's limit of {max}")]
-    TooLarge {
-        /// The size of the packet.
-        size: usize,
-        /// The broker's limit.
-        max: usize,
-    },
-    /// The broker refused a message or a subscription.
-    #[error("the broker refused {topic:?}: {reason}; check its access list and its limits")]
-    Refused {
-        /// The topic or topic filter.
-        topic: String,
-        /// The broker's reason.
-        reason: String,
-    },
-    /// The broker kept disconnecting or stayed silent instead of acknowledging the message on this topic.
-    #[error(
-        "the broker did not acknowledge the message on {0:?}, and may or may not have it: check its access list and its limits"
-    )]
-    Unacknowledged(String),
-    /// The broker allows no connection beside the cluster's.
-    #[error(
-        "messaging needs a connection of its own, but {0} allows only one for each user: turn off Mosquitto's use_username_as_clientid, and do not limit the node to one session"
-    )]
-    OneConnection(String),
-    /// A consumer has lost its connection or the lead. Its handler may return this error without counting as failed.
-    #[error(
-        "the message was not published: the consumer has lost its connection or the lead, or the handler has ended"
-    )]
-    Interrupted,
-    /// A call of a consumer's handler took longer than [`ConsumeOptions::timeout`](super::ConsumeOptions::timeout).
-    #[error("the handler did not finish within its timeout of {0:?}")]
-    HandlerTimedOut(Duration),
-    /// A consumer's handler cannot take its messages now. See [`Output::not_now`](super::Output::not_now).
-    #[error(transparent)]
-    NotNow(NotNow),
-    /// Publishes of 128 MiB are waiting for the broker. They stay queued, and this one was not added.
-    #[error(
-        "the queue of messages that wait for the broker has reached its limit of {} MiB, so further publishes fail: await each call, or give it a timeout",
-        super::backlog::MAX_BYTES >> 20
-    )]
-    QueueFull,
-}
-
-/// The error of [`Output::not_now`](super::Output::not_now).
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("not now: {0}")]
-pub struct NotNow(pub(super) String);
-
-impl MessagingError {
-    pub(crate) fn kind(&self) -> ErrorKind {
-        match self {
-            Self::Invalid(_) => ErrorKind::Invalid,
-            Self::TooLarge { .. } => ErrorKind::TooLarge,
-            Self::Refused { .. } | Self::OneConnection(_) => ErrorKind::Refused,
-            Self::Unacknowledged(_) | Self::HandlerTimedOut(_) => ErrorKind::Unknown,
-            Self::Interrupted => ErrorKind::Broker,
-            Self::QueueFull => ErrorKind::Busy,
-            Self::NotNow(_) => ErrorKind::NotYet,
-        }
-    }
-}
-
 const MAX_TEXT: usize = u16::MAX as usize;
 
 /// Checks the length of a text, and that it has no control character, such as the line end of a topic from a file.
 /// Brokers may disconnect for one [MQTT 5, 1.5.4].
-pub(super) fn check_characters(topic: &str) -> Result<(), MessagingError> {
+pub(crate) fn check_characters(topic: &str) -> Result<(), MessagingError> {
     if topic.len() > MAX_TEXT {
         let (start, size) = (String::from_iter(topic.chars().take(20)), topic.len());
         return Err(MessagingError::Invalid(format!(
@@ -219,7 +149,7 @@ pub(super) fn check_characters(topic: &str) -> Result<(), MessagingError> {
     }
 }
 
-pub(super) fn check_topic(topic: &str) -> Result<(), MessagingError> {
+pub(crate) fn check_topic(topic: &str) -> Result<(), MessagingError> {
     check_characters(topic)?;
     match mqtt::is_topic_filter(topic) && !topic.contains(['+', '#']) {
         true => Ok(()),
@@ -233,7 +163,7 @@ pub(super) fn check_topic(topic: &str) -> Result<(), MessagingError> {
 }
 
 /// Converts the error of a call on this topic or filter.
-pub(super) fn call_error(error: CallError, topic: &str) -> Error {
+pub(crate) fn call_error(error: CallError, topic: &str) -> Error {
     let topic = topic.to_owned();
     Error::Messaging(match error {
         CallError::Closed => return Error::Closed,

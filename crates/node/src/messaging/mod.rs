@@ -76,51 +76,28 @@
 //! ```
 
 mod backlog;
-mod call_watch;
 mod client;
 mod connection;
-mod consumer;
-mod copies;
-mod dead_letter;
 mod endpoint;
-mod exact;
-mod filter;
-mod handling;
-mod idle_check;
-mod inbox;
-mod inbox_connection;
-mod loss_watch;
-mod message;
-mod only_worker;
-mod options;
-mod output;
-mod prepared;
-mod recorded_filters;
-mod retained;
-mod stored_attempts;
+pub(crate) mod filter;
+pub(crate) mod message;
 mod subscription;
-mod time_slice;
-mod traits;
-mod waiting;
+pub(crate) mod time_slice;
+pub(crate) mod traits;
 mod will;
-mod window;
 
 #[doc(inline)]
 pub use mqtt::{Properties, Qos};
 #[doc(inline)]
 pub use replica::ConsumerStatus;
 
-pub(crate) use self::call_watch::CallWatch;
 pub use self::client::Messaging;
 pub(crate) use self::endpoint::Endpoint;
-pub use self::message::{Message, MessagingError, NotNow, PublishOptions};
-pub use self::options::ConsumeOptions;
-pub use self::output::Output;
+pub use self::message::{Message, PublishOptions};
 pub use self::subscription::Subscription;
 pub use self::will::LastWill;
+pub use crate::consumer::{ConsumeOptions, Output};
+pub use crate::error::messaging::{MessagingError, NotNow};
 
 /// How many bytes of messages may wait for one subscription or consumer.
-const BUFFER_BYTES: usize = 32 << 20;
-
-/// The largest packet that a consumer takes.
-const MAX_INCOMING: usize = 16 << 20;
+pub(crate) const BUFFER_BYTES: usize = 32 << 20;

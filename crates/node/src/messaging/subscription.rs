@@ -17,7 +17,7 @@ use super::connection::Connection;
 use super::time_slice::TimeSlice;
 use super::{BUFFER_BYTES, Message};
 use crate::error::Result;
-use crate::handle::shared::lock;
+use crate::mutex::lock;
 
 /// The messages that match one filter, from [`Messaging::subscribe`](super::Messaging::subscribe).
 ///

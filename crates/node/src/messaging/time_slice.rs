@@ -11,15 +11,15 @@ use tokio::time::Instant;
 const SLICE: Duration = Duration::from_millis(2);
 
 /// The start of the current slice, or `None` after a yield.
-pub(super) struct TimeSlice(Option<Instant>);
+pub(crate) struct TimeSlice(Option<Instant>);
 
 impl TimeSlice {
-    pub(super) fn new() -> TimeSlice {
+    pub(crate) fn new() -> TimeSlice {
         TimeSlice(None)
     }
 
     /// Yields to the runtime once if the slice is used up.
-    pub(super) fn poll_proceed(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+    pub(crate) fn poll_proceed(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         if self.0.get_or_insert_with(Instant::now).elapsed() < SLICE {
             return Poll::Ready(());
         }

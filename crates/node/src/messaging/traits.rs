@@ -1,4 +1,4 @@
-//! What a node's consumers have found out about their broker.
+//! The results of the tests that a node's consumers run on their broker.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -10,11 +10,11 @@ use super::Endpoint;
 use crate::brokers::session_trial::SessionTrial;
 
 #[derive(Default)]
-pub(super) struct BrokerTraits {
+pub(crate) struct BrokerTraits {
     /// Whether a packet id identifies a message, and a gap in the ids means that messages were dropped.
-    pub(super) keeps_ids: OnceLock<bool>,
+    pub(crate) keeps_ids: OnceLock<bool>,
     /// Whether a message may come once for each filter that matches it. Only a test with MQTT 3.1.1 rules that out.
-    pub(super) sends_copies: OnceLock<bool>,
+    pub(crate) sends_copies: OnceLock<bool>,
     /// Locked while these are tested. Two tests at once would see each other's messages.
     id_test: Mutex<()>,
     is_unfit: AtomicBool,
@@ -24,16 +24,16 @@ pub(super) struct BrokerTraits {
 
 impl BrokerTraits {
     /// Whether the broker is known to queue nothing for an absent session.
-    pub(super) fn is_unfit(&self) -> bool {
+    pub(crate) fn is_unfit(&self) -> bool {
         self.is_unfit.load(Ordering::Relaxed)
     }
 
-    pub(super) fn is_testing(&self) -> bool {
+    pub(crate) fn is_testing(&self) -> bool {
         self.has_passed.try_lock().is_err() || self.id_test.try_lock().is_err()
     }
 
     /// Returns whether the broker numbers messages in sequence, and tests that if it is not known yet.
-    pub(super) async fn test_ids(&self, trial: &SessionTrial) -> Option<bool> {
+    pub(crate) async fn test_ids(&self, trial: &SessionTrial) -> Option<bool> {
         if let Some(keeps_ids) = self.keeps_ids.get() {
             return Some(*keeps_ids);
         }
@@ -46,7 +46,7 @@ impl BrokerTraits {
     }
 
     /// Runs the tests whose results a leader needs from its first message on.
-    pub(super) async fn test_ids_ahead(endpoint: Arc<Endpoint>, topic: String) -> Option<()> {
+    pub(crate) async fn test_ids_ahead(endpoint: Arc<Endpoint>, topic: String) -> Option<()> {
         let trial = trial(&endpoint, topic).await?;
         endpoint.traits.test_ids(&trial).await;
         endpoint.traits.test_copies(&trial).await;
@@ -63,7 +63,7 @@ impl BrokerTraits {
     }
 
     /// Runs the tests that have no result yet. It repeats a failed one, since the broker may have new settings.
-    pub(super) async fn test(endpoint: Arc<Endpoint>, topic: String) -> Option<()> {
+    pub(crate) async fn test(endpoint: Arc<Endpoint>, topic: String) -> Option<()> {
         let traits = &endpoint.traits;
         let mut has_passed = traits.has_passed.try_lock().ok()?;
         let trial = trial(&endpoint, topic).await?;
@@ -83,7 +83,7 @@ impl BrokerTraits {
     }
 }
 
-pub(super) async fn trial(endpoint: &Endpoint, topic: String) -> Option<SessionTrial> {
+pub(crate) async fn trial(endpoint: &Endpoint, topic: String) -> Option<SessionTrial> {
     Some(SessionTrial {
         options: endpoint.options().await.ok()?,
         client_ids: [endpoint.client_id().ok()?, endpoint.client_id().ok()?],

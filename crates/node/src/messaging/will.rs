@@ -9,8 +9,9 @@ use tokio::sync::watch;
 
 use super::connection::Closing;
 use super::message::{call_error, check_topic};
-use super::{Endpoint, MessagingError, PublishOptions};
+use super::{Endpoint, PublishOptions};
 use crate::boxed::boxed;
+use crate::error::messaging::MessagingError;
 use crate::error::{Error, Result};
 
 /// The argument of [`Messaging::set_will`](super::Messaging::set_will).
@@ -22,10 +23,10 @@ pub struct LastWill {
 }
 
 /// A will that is kept until this is dropped, and whether the program itself has last published its payload.
-pub(super) struct Registered(Will, watch::Sender<bool>);
+pub(crate) struct Registered(Will, watch::Sender<bool>);
 
 impl Registered {
-    pub(super) fn on_publish(&self, topic: &str, payload: &Bytes) {
+    pub(crate) fn on_publish(&self, topic: &str, payload: &Bytes) {
         if topic == self.0.topic {
             self.1.send_replace(*payload == self.0.payload);
         }
@@ -60,7 +61,7 @@ impl LastWill {
         self
     }
 
-    pub(super) fn setup(&self, client_id: String) -> SessionSetup {
+    pub(crate) fn setup(&self, client_id: String) -> SessionSetup {
         SessionSetup {
             client_id,
             will: Some(self.will.clone()),
@@ -68,7 +69,7 @@ impl LastWill {
         }
     }
 
-    pub(super) fn publish_birth(&self, publisher: &Publisher) {
+    pub(crate) fn publish_birth(&self, publisher: &Publisher) {
         if let Some(birth) = &self.birth {
             self.publish(publisher, birth);
         }

@@ -13,15 +13,15 @@ use crate::brokers::flag_topics::FlagTopics;
 use crate::brokers::links::{self, Links, Reached};
 use crate::clock;
 use crate::error::{Error, Result};
-use crate::handle::shared::Shared;
-use crate::handle::status::Broker;
+use crate::files::side_files::SideFile;
 use crate::log::once::LoggedOnce;
 use crate::log::outage::Contact;
 use crate::log::{self, ClusterLog, Log};
 use crate::metrics::BrokerMetrics;
+use crate::node::shared::Shared;
+use crate::node::status::Broker;
 use crate::runtime::integrations::Integrations;
 use crate::runtime::leader_topic::LeaderTopic;
-use crate::runtime::side_files::SideFile;
 use crate::runtime::status_publisher::StatusPublisher;
 use crate::runtime::writer::Writer;
 

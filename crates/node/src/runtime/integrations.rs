@@ -1,5 +1,5 @@
 //! Drives the parts of a node that serve other MQTT software: the topics of services, the nodes of node-raft-over-mqtt
-//! 1.2.1, and the [extensions](crate::extension). Consensus does not depend on any of them.
+//! 1.2.1, and the [extensions](crate::node::extension). Consensus does not depend on any of them.
 
 use std::time::{Duration, SystemTime};
 
@@ -10,11 +10,11 @@ use status::ServiceTopics;
 
 use crate::brokers::links::Links;
 use crate::clock;
-use crate::extension::{Extension, Step};
-use crate::handle::shared::Shared;
-use crate::handle::status::{LegacyLed, LegacyStatus};
 use crate::legacy::{Legacy, LegacyEffect, LegacyEvent, LegacyView};
 use crate::log::Log;
+use crate::node::extension::{Extension, Step};
+use crate::node::shared::Shared;
+use crate::node::status::{LegacyLed, LegacyStatus};
 use crate::runtime::service_topics::ServicePublisher;
 
 pub(crate) struct Integrations {

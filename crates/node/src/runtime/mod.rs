@@ -5,15 +5,13 @@
 //! `writer.rs` writes to disk on a separate thread. The loop leaves the brokers to `broker_sessions.rs`, and
 //! what the handles see to `status_publisher.rs`.
 
-pub(crate) mod abandoned;
+mod broker_mark;
 mod broker_sessions;
-pub(crate) mod default_dir;
-pub(crate) mod dir_names;
 pub(crate) mod disk_watch;
 pub(crate) mod driver;
-pub(crate) mod fence;
 pub(crate) mod from_clients;
 mod idle_runtime;
+mod inspection;
 mod integrations;
 mod leader_topic;
 #[cfg(target_os = "linux")]
@@ -37,7 +35,6 @@ mod resume_file {
     }
 }
 mod service_topics;
-mod side_files;
 pub(crate) mod start;
 mod status_publisher;
 pub(crate) mod system_state;

@@ -6,12 +6,12 @@ use raft::Time;
 use replica::{Metric, Replica};
 
 use crate::clock;
-use crate::handle::shared::Shared;
-use crate::handle::status::Status;
 use crate::log::{Claim, ClusterLog};
+use crate::node::shared::Shared;
+use crate::node::status::Status;
+use crate::presence::agreed::AgreedMembers;
 use crate::runtime::broker_sessions::BrokerSessions;
 use crate::runtime::integrations::Integrations;
-use crate::state::agreed::AgreedMembers;
 use crate::terms::in_own_terms;
 
 /// How old the shown state of the log may be.
@@ -109,7 +109,7 @@ impl StatusPublisher {
             None => {}
         }
         let agreed = node.replica.agreed();
-        node.shared.set_agreed(AgreedMembers {
+        node.shared.online.set_agreed(AgreedMembers {
             revision: agreed.revision(),
             nodes: agreed.nodes().cloned().collect(),
         });

@@ -8,7 +8,7 @@ use replica::{Failover, FailoverError};
 use crate::brokers::connection::Mqtt;
 use crate::direct::setting::unless_off;
 use crate::error::{Error, Result};
-use crate::handle::builder::NodeBuilder;
+use crate::node::builder::NodeBuilder;
 
 /// The bounds of [`NodeBuilder::election_timeout`].
 const ELECTION_TIMEOUTS: RangeInclusive<Duration> =

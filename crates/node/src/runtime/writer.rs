@@ -12,9 +12,9 @@ use tokio::sync::mpsc::UnboundedSender;
 use tokio::time::Instant;
 
 use crate::files::archive::replace_file;
+use crate::files::side_files::SideFile;
 use crate::metrics::Histogram;
 use crate::runtime::disk_watch::DiskWatch;
-use crate::runtime::side_files::SideFile;
 
 /// A job for the thread.
 enum Job {

@@ -20,10 +20,10 @@ use super::reserver::Reserver;
 use super::{history, replace_record, to_json, wall_ms};
 use crate::boxed::boxed;
 use crate::clock;
+use crate::coordination::lock::Held;
+use crate::coordination::lock::queue::{Place, Waits};
+use crate::coordination::session::Session;
 use crate::error::{Error, Result};
-use crate::recipes::lock::Held;
-use crate::recipes::lock::queue::{Place, Waits};
-use crate::recipes::session::Session;
 
 /// The pause before records that could not be written are written again.
 const RETRY: Duration = Duration::from_secs(1);

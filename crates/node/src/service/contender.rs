@@ -9,10 +9,10 @@ use tokio::sync::watch;
 use tokio::task::JoinSet;
 
 use super::candidate::Candidate;
+use crate::coordination::contender::{Claim, Contender, Progress};
+use crate::coordination::lock::Held;
 use crate::error::Result;
-use crate::recipes::contender::{Claim, Contender, Progress};
-use crate::recipes::lock::Held;
-use crate::state::kv::Kv;
+use crate::kv::Kv;
 
 /// A [`Contender`] that takes part in a service. Created by [`Contender::as_candidate`].
 ///

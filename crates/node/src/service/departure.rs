@@ -4,7 +4,7 @@ use replica::{Action, KeyRange};
 use service::{ServiceKey, StandbyState};
 
 use crate::error::Result;
-use crate::state::kv::Kv;
+use crate::kv::Kv;
 
 /// The result of [`Kv::leave_service`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -7,7 +7,7 @@ use service::{DrillStatus, ServiceKey};
 use super::feed::Feed;
 use super::{replace_record, wall_ms};
 use crate::error::{Error, Result};
-use crate::state::kv::Kv;
+use crate::kv::Kv;
 
 /// The pause before keys that could not be read are read again.
 const RETRY: Duration = Duration::from_millis(500);

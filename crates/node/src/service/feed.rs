@@ -8,7 +8,7 @@ use service::ServiceKeys;
 use tokio::time::Instant;
 
 use crate::error::{Error, Result};
-use crate::state::kv::{Kv, Watch};
+use crate::kv::{Kv, Watch};
 
 /// How often the keys are read where they cannot be watched.
 const POLL: Duration = Duration::from_secs(1);

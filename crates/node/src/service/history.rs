@@ -11,7 +11,7 @@ use super::candidate::Shared;
 use super::wall_ms;
 use crate::clock;
 use crate::error::Result;
-use crate::state::kv::{Kv, Watch};
+use crate::kv::{Kv, Watch};
 
 /// The pause after notes could not be stored. It doubles up to the longest, as for a state that is full.
 const FIRST_RETRY: Duration = Duration::from_secs(1);

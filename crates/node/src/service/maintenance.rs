@@ -5,7 +5,7 @@ use service::{FollowUp, Maintenance, OrderReport};
 
 use super::order::Following;
 use crate::error::{Error, Result};
-use crate::state::kv::Kv;
+use crate::kv::Kv;
 
 /// A pending restart, pause or resume, from [`Kv::maintain`].
 #[derive(Debug)]

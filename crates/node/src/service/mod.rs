@@ -78,7 +78,7 @@ pub use self::maintenance::GivenMaintenance;
 pub use self::operator::Services;
 pub use self::order::GivenOrder;
 use crate::error::Result;
-use crate::state::kv::Kv;
+use crate::kv::Kv;
 
 /// Writes a record unless its key has changed since this revision, and returns whether it did.
 async fn replace_record(

@@ -12,7 +12,7 @@ use service::{ServiceKey, ServiceKeys, ServiceOrder, ServiceStatus, ServiceView,
 use super::feed::Feed;
 use super::replace_record;
 use crate::error::{Error, Result};
-use crate::state::kv::Kv;
+use crate::kv::Kv;
 
 /// A view of all services that stays up to date, from [`Kv::watch_services`].
 #[derive(Debug)]

@@ -7,7 +7,7 @@ use service::{FollowUp, Order, OrderReport, Outcome};
 use super::feed::Feed;
 use crate::clock;
 use crate::error::Result;
-use crate::state::kv::Kv;
+use crate::kv::Kv;
 
 /// The pause before keys that could not be read are read again.
 const RETRY: Duration = Duration::from_millis(500);

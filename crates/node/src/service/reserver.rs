@@ -9,8 +9,8 @@ use service::{Placement, Reservation};
 use super::resources::record;
 use super::to_json;
 use crate::clock;
+use crate::coordination::session::Session;
 use crate::error::Result;
-use crate::recipes::session::Session;
 
 /// How often a candidate that waits for a resource looks again.
 const LOOK_AGAIN: Duration = Duration::from_secs(2);

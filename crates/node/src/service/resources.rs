@@ -12,7 +12,7 @@ use service::Reservation;
 use service::files::{FileKeys, Head};
 
 use crate::error::Result;
-use crate::state::kv::Kv;
+use crate::kv::Kv;
 
 /// The floating addresses of a service, and the time of the last copy of its files.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

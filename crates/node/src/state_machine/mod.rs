@@ -104,13 +104,13 @@
 //! backup, all copies return to what the cluster has.
 
 mod codec;
-pub(crate) mod fault;
 mod machine;
 mod replicated;
 mod rules;
 mod storage;
 mod task;
 
-pub use fault::{Fault, MAX_COMMAND_SIZE, MAX_STATE_SIZE};
 pub use machine::StateMachine;
 pub use replicated::Replicated;
+
+pub use crate::error::fault::{Fault, MAX_COMMAND_SIZE, MAX_STATE_SIZE};

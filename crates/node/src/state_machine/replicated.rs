@@ -16,7 +16,7 @@ use super::task::{RETRY_DELAY, Request, Shared, Task, copy_error, repair};
 use crate::boxed::boxed;
 use crate::brokers::setup::{checked, random};
 use crate::error::{Error, Result};
-use crate::state::kv::Kv;
+use crate::kv::Kv;
 
 /// How many commands can be queued before `submit` waits for room.
 const QUEUE: usize = 1_024;

@@ -14,8 +14,8 @@ use minicbor::{Decode, Encode};
 use replica::Value;
 
 use super::codec;
-use super::fault::{Fault, MAX_COMMAND_SIZE, MAX_STATE_SIZE};
 use super::machine::StateMachine;
+use crate::error::fault::{Fault, MAX_COMMAND_SIZE, MAX_STATE_SIZE};
 
 /// What a batch counts towards the size of the log, besides its bytes. This also limits the number of keys.
 const BATCH_OVERHEAD: u64 = 1 << 10;

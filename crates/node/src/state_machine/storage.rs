@@ -18,11 +18,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use replica::{Action, Condition, KeyEvent, KeyRange, KeyValue, MAX_ACTIONS, RangeRequest, Target};
 
-use super::fault::Fault;
 use super::rules::{Batch, Manifest, to_bytes};
+use crate::coordination::session::Session;
+use crate::error::fault::Fault;
 use crate::error::{Error, Result};
-use crate::recipes::session::Session;
-use crate::state::kv::{Kv, Watch};
+use crate::kv::{Kv, Watch};
 
 /// The size of the values that a snapshot is split into.
 const CHUNK_SIZE: usize = 60 << 10;

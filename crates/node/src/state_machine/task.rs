@@ -10,13 +10,13 @@ use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::task::yield_now;
 use tokio::time::{sleep, timeout};
 
-use super::fault::{Fault, MAX_COMMAND_SIZE};
 use super::machine::StateMachine;
 use super::rules::{Backlog, Batch, Core, Digests, Manifest, Outcome};
 use super::storage::{Change, Storage};
 use crate::boxed::unblock;
+use crate::error::fault::{Fault, MAX_COMMAND_SIZE};
 use crate::error::{Error, Result};
-use crate::state::kv::Watch;
+use crate::kv::Watch;
 
 /// The delay before a failed request is retried.
 pub(super) const RETRY_DELAY: Duration = Duration::from_millis(50);

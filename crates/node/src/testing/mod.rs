@@ -63,6 +63,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+pub use mqtt::broker::BrokerQuirks;
 use mqtt::rt::{self, Simulation};
 use store::UnsyncedWrites;
 use tempfile::TempDir;
@@ -70,8 +71,6 @@ use tokio::task::{AbortHandle, JoinHandle};
 use tokio::time::Instant;
 
 use self::executor::{Executor, is_clock_paused};
-pub use mqtt::broker::BrokerQuirks;
-
 pub use self::link::Link;
 #[cfg(test)]
 pub(crate) use self::lone_node::lone_node;
@@ -81,8 +80,8 @@ pub use self::storage::{BrokerImage, DiskImage};
 use crate::brokers::connection::Mqtt;
 use crate::client::Client;
 use crate::error::Result;
-use crate::handle::builder::{NodeBuilder, REQUEST_TIMEOUT};
-use crate::handle::node::RaftNode;
+use crate::node::RaftNode;
+use crate::node::builder::{NodeBuilder, REQUEST_TIMEOUT};
 
 /// The election timeout of nodes that set no timing of their own.
 const ELECTION_TIMEOUT: Duration = Duration::from_millis(150);

@@ -1,4 +1,4 @@
-//! The lock of `crates/node/src/recipes/lock/mod.rs` in a short queue, under the session of `crates/node/src/recipes/session.rs`,
+//! The lock of `crates/node/src/coordination/lock/mod.rs` in a short queue, under the session of `crates/node/src/coordination/session.rs`,
 //! without tasks and sockets: what is asked next, and whether the lock is one's own, by a clock that drifts.
 
 use std::collections::BTreeSet;

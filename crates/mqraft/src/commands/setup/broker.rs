@@ -3,9 +3,9 @@
 use std::iter::repeat;
 use std::time::Duration;
 
+use ::doctor::{AsTiebreaker, Finding, Report, Severity};
 use daemon::exit::{Exit, Failure};
 use daemon::settings::Layer;
-use doctor::{AsTiebreaker, Finding, Report, Severity};
 
 use super::transcript::Transcript;
 use crate::commands::doctor;

@@ -13,11 +13,11 @@ use super::anchor::create;
 use super::listing::{ADDED, FOLLOWS, KEEP, MARKER, OUTDATED, PROOF, Root, STORED};
 use super::stored::download;
 use crate::cluster::Cluster;
+use crate::coordination::session::Session;
 use crate::error::{Error, Result};
-use crate::recipes::session::Session;
+use crate::kv::Kv;
 use crate::service::feed::Feed;
 use crate::service::to_json;
-use crate::state::kv::Kv;
 
 /// How long a choice outlasts a command that was killed.
 const TTL: Duration = Duration::from_secs(10);

@@ -18,8 +18,8 @@ use super::listing::Root;
 use super::shadow::{Program, Shadow};
 use super::upload::Upload;
 use crate::cluster::Cluster;
+use crate::coordination::lock::Fence;
 use crate::error::{Error, Result};
-use crate::recipes::lock::Fence;
 
 /// The first and the longest pause before a copy that found no room is sent again.
 const FULL_PAUSES: (Duration, Duration) = (Duration::from_secs(15), Duration::from_secs(3600));

@@ -14,10 +14,10 @@ use super::anchor::{Anchor, Condition};
 use super::blocking::Blocking;
 use super::listing::wall_ns;
 use crate::clock;
+use crate::coordination::lock::Fence;
 use crate::error::{Error, Result};
-use crate::recipes::lock::Fence;
+use crate::kv::Kv;
 use crate::service::to_json;
-use crate::state::kv::Kv;
 
 /// How long the record waits for the disk, which may be the very cause of a late copy.
 const DISK_PATIENCE: Duration = Duration::from_secs(1);

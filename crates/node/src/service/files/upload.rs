@@ -15,9 +15,9 @@ use tokio::task::JoinSet;
 
 use super::download::{Download, Outline};
 use crate::cluster::Cluster;
+use crate::coordination::lock::Fence;
 use crate::error::{Error, Result};
-use crate::recipes::lock::Fence;
-use crate::state::kv::Kv;
+use crate::kv::Kv;
 
 /// So many old chunks are removed in the transaction of the head.
 const FEW_REMOVALS: usize = 32;

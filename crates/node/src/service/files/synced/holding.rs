@@ -11,8 +11,8 @@ use super::SyncedDir;
 use super::patterns::next_record;
 use crate::clock;
 use crate::cluster::Cluster;
+use crate::coordination::lock::Fence;
 use crate::error::{Error, Result};
-use crate::recipes::lock::Fence;
 use crate::service::files::shadow::Program;
 use crate::service::files::survey::Survey;
 

@@ -9,8 +9,8 @@ use service::files::{Excludes, InstalledCode, is_overruled};
 
 use super::SyncedDir;
 use crate::cluster::Cluster;
+use crate::coordination::lock::Fence;
 use crate::error::Result;
-use crate::recipes::lock::Fence;
 use crate::service::files::code::excluded_packages;
 use crate::service::files::custodian::Versioned;
 use crate::service::files::exclude::{parse_all, texts};

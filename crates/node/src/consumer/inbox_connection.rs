@@ -1,0 +1,166 @@
+//! One connection of an [`Inbox`](crate::consumer::inbox::Inbox): its settings, its start, and the waits for its events.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use mqtt::{Event, Events, Persistence, Qos};
+use replica::Step;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::consume::Consumer;
+use super::copies::Packet;
+use super::idle_check::IdleCheck;
+use super::window::Window;
+use super::{ConsumeOptions, MAX_INCOMING};
+use crate::error::{Error, Result};
+use crate::messaging::message::call_error;
+use crate::messaging::{BUFFER_BYTES, LastWill, PublishOptions};
+use crate::node::leadership::{FINISH_TIMEOUT, Leadership};
+
+const PERSISTENCE: Persistence = Persistence::new(Duration::from_secs(7 * 24 * 3600), MAX_INCOMING);
+
+/// How many publishes a handler may be ahead of the connection.
+const MAX_QUEUED: usize = 64;
+
+/// A time without messages that counts as a pause, and the same in commit times.
+const PAUSE: Duration = Duration::from_millis(500);
+const PAUSE_COMMITS: u32 = 2;
+
+/// How long connecting may take before another node gets a chance, and the same in commit times.
+const CONNECT_LIMIT: Duration = Duration::from_secs(8);
+const CONNECT_COMMITS: u32 = 10;
+
+/// How many messages may wait. It is well below the number of packet ids, so that no two of them share one.
+const MAX_WAITING: usize = 1 << 14;
+
+pub(super) struct Connection {
+    pub(super) events: Events,
+    pub(super) window: Window,
+    pub(super) leadership: Arc<Leadership>,
+    /// How many filters the broker has yet to grant.
+    pub(super) pending: usize,
+    /// All filters are granted, and differ from the recorded ones.
+    pub(super) is_record_due: bool,
+    /// Set while the SUBSCRIBE is put off. The filters count as granted meanwhile.
+    pub(super) subscribe_by: Option<Instant>,
+    /// Whether any message has come that needs an acknowledgement.
+    pub(super) awaits_ack: bool,
+    /// No further message follows on this connection.
+    pub(super) has_overflowed: bool,
+    pub(super) idle: IdleCheck,
+}
+
+pub(super) async fn until_connected(consumer: &Consumer, events: &mut Events) -> Result<()> {
+    loop {
+        match events.next().await.ok_or(Error::Closed)? {
+            Event::Connected { .. } => return Ok(()),
+            Event::Disconnected { reason, .. } if reason.is_permanent() => {
+                return Err(reason.into());
+            }
+            Event::Disconnected { reason, .. } => {
+                consumer.warn_rarely("connect", || format!("{reason}; retrying"))
+            }
+            _ => {}
+        }
+    }
+}
+
+/// Reports and backs off if connecting takes long, although the node itself reaches the broker.
+pub(super) async fn report_unreachable(consumer: &Consumer) -> ! {
+    let node = &consumer.node;
+    loop {
+        let limit = CONNECT_LIMIT.max(CONNECT_COMMITS * node.kv().commit_time());
+        let mut status = node.watch_status();
+        if timeout(
+            limit,
+            status.wait_for(|it| !it.brokers.iter().any(|it| it.connected)),
+        )
+        .await
+        .is_ok()
+        {
+            sleep(PAUSE).await;
+        } else {
+            consumer.set_step(Step::Unreachable);
+            consumer.back_off();
+        }
+    }
+}
+
+impl Connection {
+    pub(super) fn subscribe(&mut self, packets: Vec<Packet>, plain: Vec<String>) -> Result<()> {
+        (self.pending, self.subscribe_by) = (plain.len(), None);
+        let publisher = self.window.out.publisher();
+        for (filters, id) in packets {
+            self.pending += filters.len();
+            publisher.subscribe_identified(filters, id);
+        }
+        let subscribed = publisher.subscribe(plain.into_iter().map(|it| (it, Qos::AtLeastOnce)));
+        subscribed.map_err(|error| call_error(error.into(), ""))
+    }
+
+    /// Returns the next event, or `None` if the handler is to be called with the messages so far.
+    pub(super) async fn next_for_batch(&mut self, consumer: &Consumer) -> Option<Event> {
+        if self.window.is_full(consumer) {
+            return None;
+        }
+        if let Some(event) = self.events.try_next() {
+            return Some(event);
+        }
+        let patience = self.window.patience(consumer.options.batch_wait);
+        if patience.is_zero() || self.has_overflowed {
+            return None;
+        }
+        timeout(patience, self.events.next()).await.ok()?
+    }
+
+    /// Returns the next event, or `None` after a pause.
+    pub(super) async fn next_event(&mut self, consumer: &Consumer) -> Result<Option<Event>> {
+        if let Some(event) = self.events.try_next() {
+            return Ok(Some(event));
+        }
+        let pause = PAUSE.max(PAUSE_COMMITS * consumer.node.shared().commit_time.get());
+        if let Ok(event) = timeout(pause, self.events.next()).await {
+            return event.map(Some).ok_or(Error::Closed);
+        }
+        if self.window.out.publisher().is_broker_silent() {
+            consumer.set_step(Step::Unreachable);
+        } else if self.pending == 0 {
+            consumer.set_step(Step::Waiting);
+            // The messages that the handler was waiting with have expired.
+            consumer.end_wait();
+        }
+        Ok(None)
+    }
+
+    /// Completes the pending publishes and acknowledgements while the lease lasts. A hand-over waits for that.
+    pub(super) async fn close(self) {
+        tokio::select! {
+            biased;
+            () = self.leadership.lost() => {}
+            () = self.window.out.publisher().disconnect_within(FINISH_TIMEOUT) => {}
+        }
+    }
+}
+
+pub(super) fn availability(options: &ConsumeOptions) -> Option<LastWill> {
+    let retain = PublishOptions::default().retain(true);
+    Some(LastWill::new(options.availability.as_ref()?, "offline", retain).birth("online"))
+}
+
+pub(super) fn session_options(
+    mut options: mqtt::Options,
+    consumer: &ConsumeOptions,
+    doubts_dup_flags: bool,
+) -> mqtt::Options {
+    options.persistence = Some(Persistence {
+        // The next batch arrives while the handler works on this one.
+        window: PERSISTENCE.window.max(2 * consumer.limit() as u16),
+        retain_as_published: consumer.retain_as_published,
+        doubts_dup_flags,
+        ..PERSISTENCE
+    });
+    options.max_packet = mqtt::MQTT_MAX_PACKET;
+    (options.inbound_queue, options.inbound_bytes) = (MAX_WAITING, BUFFER_BYTES);
+    options.outbound_queue = MAX_QUEUED;
+    options
+}

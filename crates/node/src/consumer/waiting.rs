@@ -1,0 +1,52 @@
+//! A message between its arrival and its acknowledgement, and how it ages meanwhile.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::messaging::Message;
+
+pub(super) struct Waiting {
+    pub(super) message: Message,
+    pub(super) packet_id: Option<u16>,
+    /// The ids of the skipped messages that came next. MQTT requires acknowledgements in order.
+    pub(super) skipped: Vec<u16>,
+    pub(super) arrived: Instant,
+}
+
+impl Waiting {
+    /// The time that the message had left on arrival. Brokers count whole seconds, so zero stands for less than one.
+    fn lifetime(&self) -> Option<Duration> {
+        let seconds = self.message.properties.expiry_seconds?;
+        Some(Duration::from_secs(seconds.max(1).into()))
+    }
+
+    pub(super) fn has_expired(&self, now: Instant) -> bool {
+        self.lifetime().is_some_and(|it| now - self.arrived >= it)
+    }
+
+    /// How much longer this message may wait for its batch to fill. A redelivered one has waited before.
+    pub(super) fn patience(&self, batch_wait: Duration, now: Instant) -> Duration {
+        if self.message.redelivered {
+            return Duration::ZERO;
+        }
+        let limit = self
+            .lifetime()
+            .map_or(batch_wait, |it| batch_wait.min(it / 2));
+        limit.saturating_sub(now - self.arrived)
+    }
+
+    /// Returns the message for a call unless it has expired, and marks it as redelivered for any later one.
+    pub(super) fn deliver(&mut self, now: Instant) -> Option<Message> {
+        if self.has_expired(now) {
+            return None;
+        }
+        let mut message = self.message.clone();
+        message.waited = now - self.arrived;
+        if let Some(seconds) = &mut message.properties.expiry_seconds {
+            *seconds -= message.waited.as_secs() as u32;
+        }
+        self.message.redelivered = true;
+        Some(message)
+    }
+}
