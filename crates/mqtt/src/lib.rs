@@ -93,7 +93,10 @@ mod stream;
 mod subscriptions;
 mod tls;
 mod url;
+#[cfg(feature = "lenient-certificates")]
 mod verifier;
+#[cfg(feature = "websocket")]
+mod websocket;
 mod window;
 
 pub use address_cache::AddressCache;

@@ -213,6 +213,14 @@ pub enum OptionsError {
         /// The broker's URL.
         broker: BrokerUrl,
     },
+    /// The URL needs the Cargo feature `websocket`, which this build lacks.
+    #[error(
+        "{broker} needs WebSocket support, which this build lacks; enable the Cargo feature `websocket` of raft-over-mqtt, or write mqtt:// or mqtts://"
+    )]
+    WebSocketDisabled {
+        /// The broker's URL.
+        broker: BrokerUrl,
+    },
     /// A `direct://` URL was given where a broker is required.
     #[error(
         "{node} is a node, which carries only the cluster's own messages: this needs an MQTT broker"
@@ -355,6 +363,10 @@ impl Options {
         if self.is_direct() && self.pass.is_none() {
             let node = self.broker.to_string();
             return Err(OptionsError::NoBroker { node });
+        }
+        if self.broker.scheme().is_websocket() && !cfg!(feature = "websocket") {
+            let broker = self.broker.clone();
+            return Err(OptionsError::WebSocketDisabled { broker });
         }
         if !self.broker.scheme().is_tls() && self.tls != TlsFiles::default() {
             return Err(OptionsError::TlsFilesWithoutTls {

@@ -5,6 +5,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use tokio_rustls::rustls::client::WebPkiServerVerifier;
+use tokio_rustls::rustls::client::danger::ServerCertVerifier;
 use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
 use tokio_rustls::rustls::pki_types::pem::{self, PemObject};
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -14,7 +16,11 @@ use tokio_rustls::rustls::{
 };
 
 use crate::input::{self, InputError, shown};
-use crate::verifier::{OwnAuthorities, version_1};
+#[cfg(feature = "lenient-certificates")]
+use crate::verifier::{self, OwnAuthorities};
+
+/// Whether this build accepts the certificates that `verifier.rs` lists.
+const IS_LENIENT: bool = cfg!(feature = "lenient-certificates");
 
 /// PEM files for TLS. All `None` means the authorities that the operating system trusts and no
 /// client certificate. Each may be the PEM text itself in place of a path, which no message shows.
@@ -93,6 +99,16 @@ pub enum TlsError {
         /// The key's file.
         key: PathBuf,
     },
+    /// The client certificate needs the Cargo feature `lenient-certificates`, which this build lacks.
+    #[error(
+        "{} is an X.509 version 1 certificate, which this build cannot read; enable the Cargo feature \
+         `lenient-certificates` of raft-over-mqtt, or issue it anew with a subjectAltName",
+        path.display()
+    )]
+    LenientCertificatesDisabled {
+        /// The certificate's file.
+        path: PathBuf,
+    },
     /// An argument is an empty string.
     #[error("`{0}` is empty: give the path of a PEM file, or its content, or leave it out")]
     Empty(&'static str),
@@ -140,6 +156,13 @@ pub enum TlsFault {
         "the broker's certificate is one that signed itself; give that very certificate as the authority (--ca, or the option `ca`)"
     )]
     OwnAuthority,
+    /// The broker's certificate needs the Cargo feature `lenient-certificates`, which this build lacks.
+    #[error(
+        "the broker's certificate has X.509 version 1, has no subjectAltName or is marked as a CA, which this \
+         build refuses; enable the Cargo feature `lenient-certificates` of raft-over-mqtt and give the option \
+         `ca`, or issue it anew with a subjectAltName"
+    )]
+    LenientCertificatesDisabled,
     /// The broker's certificate is signed by an unknown authority.
     #[error(
         "the broker's certificate is signed by an unknown authority; \
@@ -213,7 +236,7 @@ pub(crate) fn client_config(
         None => builder.with_root_certificates(system_authorities()?),
         Some(path) => builder
             .dangerous()
-            .with_custom_certificate_verifier(Arc::new(own_authorities(path)?)),
+            .with_custom_certificate_verifier(own_authorities(path)?),
     };
     let mut config = match (&files.certificate, &files.key) {
         (None, None) => builder.with_no_client_auth(),
@@ -241,7 +264,13 @@ pub(crate) fn fault(error: &io::Error, host: &str) -> Option<TlsFault> {
             | AlertDescription::UserCanceled
             | AlertDescription::BadRecordMac,
         ) => return None,
-        rustls::Error::InvalidCertificate(certificate) => certificate_fault(certificate, host),
+        rustls::Error::InvalidCertificate(error) => match certificate_fault(error, host) {
+            // Their remedy, the option `ca`, works only with the lenient verifier.
+            TlsFault::NoAlternativeName { .. } | TlsFault::OwnAuthority if !IS_LENIENT => {
+                TlsFault::LenientCertificatesDisabled
+            }
+            fault => fault,
+        },
         rustls::Error::AlertReceived(alert) if is_about_our_certificate(*alert) => {
             TlsFault::RefusedByBroker {
                 alert: in_words(&format!("{alert:?}")),
@@ -326,7 +355,7 @@ fn system_authorities() -> Result<RootCertStore, TlsError> {
     }
 }
 
-fn own_authorities(path: &Path) -> Result<OwnAuthorities, TlsError> {
+fn own_authorities(path: &Path) -> Result<Arc<dyn ServerCertVerifier>, TlsError> {
     let unusable = |source| TlsError::Unusable {
         path: shown(path),
         source,
@@ -336,24 +365,25 @@ fn own_authorities(path: &Path) -> Result<OwnAuthorities, TlsError> {
     for certificate in &authorities {
         store.add(certificate.clone()).map_err(unusable)?;
     }
-    OwnAuthorities::new(authorities, store).map_err(unusable)
+    let strict = WebPkiServerVerifier::builder_with_provider(store.into(), provider().into())
+        .build()
+        .map_err(|error| unusable(rustls::Error::General(error.to_string())))?;
+    Ok(cfg_select! {
+        feature = "lenient-certificates" => Arc::new(OwnAuthorities::new(strict, authorities)),
+        _ => strict,
+    })
 }
 
-/// Our certificate and its key. Brokers decide which they take: one of X.509 version 1, which the library
-/// does not read, is sent as well.
+/// Loads the client certificate and its private key, and checks that they belong together.
 fn key_pair(certificate: &Path, key: &Path) -> Result<SingleCertAndKey, TlsError> {
     let failed = |error| pair_error(certificate, key, error);
     let provider = provider();
     let signing_key = provider.key_provider.load_private_key(private_key(key)?);
     let signing_key = signing_key.map_err(failed)?;
     let pair = CertifiedKey::new(certificates(certificate)?, signing_key);
-    let old = version_1(&pair.cert[0]).map(|old| old.public_key().raw.to_vec());
-    let matches = match (old, pair.key.public_key()) {
-        (Some(certified), Some(own)) if certified != own.as_ref() => {
-            Err(InconsistentKeys::KeyMismatch.into())
-        }
-        (Some(_), _) => Ok(()),
-        (None, _) => pair.keys_match(),
+    let matches = cfg_select! {
+        feature = "lenient-certificates" => verifier::keys_match(&pair),
+        _ => pair.keys_match(),
     };
     match matches {
         Ok(()) | Err(rustls::Error::InconsistentKeys(InconsistentKeys::Unknown)) => Ok(pair.into()),
@@ -403,6 +433,14 @@ fn pair_error(certificate: &Path, key: &Path, error: rustls::Error) -> TlsError 
             certificate: shown(certificate),
             key: shown(key),
         },
+        rustls::Error::InvalidCertificate(CertificateError::Other(other))
+            if !IS_LENIENT
+                && let Some(webpki::Error::UnsupportedCertVersion) = other.0.downcast_ref() =>
+        {
+            TlsError::LenientCertificatesDisabled {
+                path: shown(certificate),
+            }
+        }
         rustls::Error::InvalidCertificate(_) => TlsError::NotACertificate {
             path: shown(certificate),
         },

@@ -201,6 +201,7 @@ impl BrokerUrl {
 
     /// The URL of the WebSocket handshake, with its secrets. Without the usual port, as the header Host
     /// is to be: presigned URLs are signed with that header.
+    #[cfg(feature = "websocket")]
     pub(crate) fn websocket_url(&self) -> String {
         let port = match (self.scheme, self.port) {
             (Scheme::Wss, 443) | (Scheme::Ws, 80) => String::new(),
@@ -507,6 +508,7 @@ mod tests {
     }
 
     /// A presigned URL is a password.
+    #[cfg(feature = "websocket")]
     #[test]
     fn the_query_reaches_the_broker_and_is_never_shown() {
         let table = [

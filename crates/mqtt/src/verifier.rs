@@ -27,8 +27,9 @@ use tokio_rustls::rustls::pki_types::{
     CertificateDer, ServerName, SubjectPublicKeyInfoDer, UnixTime,
 };
 use tokio_rustls::rustls::server::ParsedCertificate;
+use tokio_rustls::rustls::sign::CertifiedKey;
 use tokio_rustls::rustls::{
-    CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme,
+    CertificateError, DigitallySignedStruct, Error, InconsistentKeys, SignatureScheme,
 };
 use x509_parser::oid_registry::{OID_PKCS1_SHA1WITHRSA, OID_SHA1_WITH_RSA};
 use x509_parser::prelude::{ASN1Time, FromDer, X509Certificate, X509Version};
@@ -42,20 +43,16 @@ pub(crate) struct OwnAuthorities {
 }
 
 impl OwnAuthorities {
-    /// `roots` holds the same authorities, of which there is at least one.
+    /// Extends `strict`, which must trust exactly these authorities.
     pub(crate) fn new(
+        strict: Arc<WebPkiServerVerifier>,
         authorities: Vec<CertificateDer<'static>>,
-        roots: RootCertStore,
-    ) -> Result<Self, Error> {
-        let provider = crate::tls::provider();
-        let algorithms = provider.signature_verification_algorithms;
-        let builder = WebPkiServerVerifier::builder_with_provider(roots.into(), provider.into());
-        let strict = builder.build();
-        Ok(Self {
-            strict: strict.map_err(|error| Error::General(error.to_string()))?,
+    ) -> Self {
+        Self {
+            strict,
             authorities,
-            algorithms,
-        })
+            algorithms: crate::tls::provider().signature_verification_algorithms,
+        }
     }
 
     /// Whether the certificate is trusted although rustls refused it for `refusal`. Its name is still to
@@ -220,8 +217,20 @@ impl ServerCertVerifier for OwnAuthorities {
     }
 }
 
+/// Checks that a client certificate belongs to its key. Unlike rustls, it also reads X.509 version 1, since it is the
+/// broker that decides whether to accept the certificate.
+pub(crate) fn keys_match(pair: &CertifiedKey) -> Result<(), Error> {
+    match (version_1(&pair.cert[0]), pair.key.public_key()) {
+        (Some(certificate), Some(key)) if certificate.public_key().raw != key.as_ref() => {
+            Err(InconsistentKeys::KeyMismatch.into())
+        }
+        (Some(_), _) => Ok(()),
+        (None, _) => pair.keys_match(),
+    }
+}
+
 /// The certificate if it is of X.509 version 1, which rustls does not read.
-pub(crate) fn version_1<'a>(certificate: &'a CertificateDer<'_>) -> Option<X509Certificate<'a>> {
+fn version_1<'a>(certificate: &'a CertificateDer<'_>) -> Option<X509Certificate<'a>> {
     let (_, parsed) = X509Certificate::from_der(certificate).ok()?;
     (parsed.version() == X509Version::V1).then_some(parsed)
 }

@@ -54,7 +54,7 @@ async fn what_the_proxy_answers_is_named_with_a_remedy_and_without_the_password(
         ("HTTP/1.1 403 No\n\n", "CONNECT to port 1883", true),
         (
             "HTTP/1.1 100 Continue\r\n\r\nHTTP/1.1 503 No\r\n\r\n",
-            "503 Service Unavailable",
+            "HTTP status 503",
             false,
         ),
         ("HTTP/1.1 404 No\n\n", "check the broker's address", false),

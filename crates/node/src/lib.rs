@@ -52,6 +52,8 @@
 //!
 //! | Feature | Adds |
 //! |---|---|
+//! | `websocket` (default) | brokers at `ws://` and `wss://` |
+//! | `lenient-certificates` (default) | certificates that OpenSSL accepts and rustls does not, such as those of X.509 version 1 |
 //! | `testing` | the module `testing`, with a cluster for unit tests; implies `broker` |
 //! | `broker` | the module `broker`, with an MQTT broker inside the process |
 //! | `sync-dir` | `service::SyncedDir`, a directory that moves with its service (Unix only) |

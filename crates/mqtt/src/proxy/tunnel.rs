@@ -3,7 +3,6 @@
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio_tungstenite::tungstenite::http::StatusCode;
 
 use super::ProxyUrl;
 use crate::reason::DisconnectReason;
@@ -48,15 +47,14 @@ pub(crate) async fn open(
         }
         let mut headers = [httparse::EMPTY_HEADER; MAX_HEADERS];
         let mut answer = httparse::Response::new(&mut headers);
-        let code = answer.parse(&head).ok().and(answer.code);
-        match code.and_then(|code| StatusCode::from_u16(code).ok()) {
-            None => return Err(failed(NO_HTTP.to_owned(), true)),
-            Some(status) if status.is_success() => return Ok(()),
-            Some(status) if status.is_informational() => head.clear(),
+        match answer.parse(&head).ok().and(answer.code) {
+            None | Some(..100) => return Err(failed(NO_HTTP.to_owned(), true)),
+            Some(100..200) => head.clear(),
+            Some(200..300) => return Ok(()),
             Some(status) => {
                 let advice = advice(status, answer.headers, proxy, broker);
                 return Err(failed(
-                    format!("it answers {status}; {advice}"),
+                    format!("it answers with HTTP status {status}; {advice}"),
                     !may_pass(status),
                 ));
             }
@@ -66,8 +64,8 @@ pub(crate) async fn open(
 
 /// Whether a proxy may answer so because it is busy, or because the broker is down. One that discovers its routes has
 /// none for a stopped broker, and answers 404.
-pub(crate) fn may_pass(status: StatusCode) -> bool {
-    status.is_server_error() || matches!(status.as_u16(), 404 | 408 | 425 | 429)
+pub(crate) fn may_pass(status: u16) -> bool {
+    matches!(status, 404 | 408 | 425 | 429 | 500..600)
 }
 
 fn request(proxy: &ProxyUrl, broker: &BrokerUrl) -> String {
@@ -82,7 +80,7 @@ fn request(proxy: &ProxyUrl, broker: &BrokerUrl) -> String {
 
 /// None of the proxy's own words: they may repeat the request, with the password.
 fn advice(
-    status: StatusCode,
+    status: u16,
     headers: &[httparse::Header<'_>],
     proxy: &ProxyUrl,
     broker: &BrokerUrl,
@@ -93,7 +91,7 @@ fn advice(
         .map(|header| String::from_utf8_lossy(header.value).to_lowercase())
         .collect();
     let port = broker.port();
-    match status.as_u16() {
+    match status {
         407 if !methods.is_empty() && !methods.contains("basic") => {
             "it does not offer Basic authentication, the only kind that can be used; have it allow that, or go through a local relay such as Cntlm".to_owned()
         }

@@ -42,7 +42,7 @@ fn the_proxy_of_the_flag_or_the_environment_is_used_where_it_applies() {
     assert_eq!(refusing.requests().len(), 1);
 
     let soon = testkit::sized("--timeout 4s", "--timeout 2s");
-    put(HOST, closed, soon, &excepted[..1]).expect_failure(3, "403 Forbidden");
+    put(HOST, closed, soon, &excepted[..1]).expect_failure(3, "HTTP status 403");
     put(HOST, closed, soon, &excepted).expect_failure(3, "NO_PROXY covers the broker");
     put(HOST, port, &format!("--proxy {bad}"), &[]).expect_failure(3, "through the proxy");
 }
