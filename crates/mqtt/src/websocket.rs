@@ -1,18 +1,16 @@
 //! MQTT over WebSocket, for `ws://` and `wss://` (MQTT 5, section 6).
 
 use std::io;
-use std::pin::Pin;
-use std::task::{Context, Poll, ready};
 
-use bytes::{Buf, Bytes};
-use futures_util::{Sink, Stream};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio_tungstenite::WebSocketStream;
+use bytes::Bytes;
+use futures_util::future::ready;
+use futures_util::{SinkExt, StreamExt};
 use tokio_tungstenite::tungstenite::client::IntoClientRequest;
 use tokio_tungstenite::tungstenite::error::ProtocolError;
 use tokio_tungstenite::tungstenite::http::HeaderValue;
 use tokio_tungstenite::tungstenite::protocol::WebSocketConfig;
 use tokio_tungstenite::tungstenite::{Error as WsError, Message};
+use tokio_util::io::{CopyToBytes, SinkWriter, StreamReader};
 
 use crate::proxy;
 use crate::reason::DisconnectReason;
@@ -65,76 +63,36 @@ pub(crate) async fn upgrade(
     let (socket, _) = tokio_tungstenite::client_async_with_config(request, stream, Some(config))
         .await
         .map_err(refused)?;
-    Ok(WsBytes {
-        socket,
-        unread: Bytes::new(),
-    })
+    let payloads = socket
+        .with(|bytes| ready(Ok(Message::Binary(bytes))))
+        .sink_map_err(io_error)
+        .take_while(|message| ready(!is_close(message)))
+        .map(payload);
+    Ok(SinkWriter::new(StreamReader::new(CopyToBytes::new(
+        payloads,
+    ))))
 }
 
-/// MQTT's byte stream in binary WebSocket messages, whose borders mean nothing [MQTT-6.0.0-2].
-struct WsBytes<S> {
-    socket: WebSocketStream<S>,
-    unread: Bytes,
+fn is_close(message: &Result<Message, WsError>) -> bool {
+    matches!(
+        message,
+        Ok(Message::Close(_)) | Err(WsError::ConnectionClosed | WsError::AlreadyClosed)
+    )
 }
 
-impl<S: ByteStream> AsyncRead for WsBytes<S> {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        while self.unread.is_empty() {
-            match ready!(Pin::new(&mut self.socket).poll_next(context)) {
-                Some(Ok(Message::Binary(bytes))) => self.unread = bytes,
-                Some(Ok(Message::Close(_))) | None => return Poll::Ready(Ok(())),
-                Some(Ok(Message::Text(_))) => {
-                    return Poll::Ready(Err(io::Error::new(
-                        io::ErrorKind::InvalidData,
-                        "a text message on an MQTT websocket",
-                    )));
-                }
-                Some(Ok(Message::Ping(_) | Message::Pong(_) | Message::Frame(_))) => {}
-                Some(Err(WsError::ConnectionClosed | WsError::AlreadyClosed)) => {
-                    return Poll::Ready(Ok(()));
-                }
-                Some(Err(error)) => return Poll::Ready(Err(ws_io_error(error))),
-            }
-        }
-        let len = self.unread.len().min(buffer.remaining());
-        buffer.put_slice(&self.unread[..len]);
-        self.unread.advance(len);
-        Poll::Ready(Ok(()))
+/// The MQTT bytes in a message. They need not begin or end with a packet [MQTT-6.0.0-2].
+fn payload(message: Result<Message, WsError>) -> io::Result<Bytes> {
+    match message.map_err(io_error)? {
+        Message::Binary(bytes) => Ok(bytes),
+        Message::Text(_) => Err(io::Error::new(
+            io::ErrorKind::InvalidData,
+            "a text message on an MQTT websocket",
+        )),
+        _ => Ok(Bytes::new()),
     }
 }
 
-impl<S: ByteStream> AsyncWrite for WsBytes<S> {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        let mut socket = Pin::new(&mut self.socket);
-        ready!(socket.as_mut().poll_ready(context)).map_err(ws_io_error)?;
-        socket
-            .start_send(Message::Binary(Bytes::copy_from_slice(bytes)))
-            .map_err(ws_io_error)?;
-        Poll::Ready(Ok(bytes.len()))
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.socket)
-            .poll_flush(context)
-            .map_err(ws_io_error)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.socket)
-            .poll_close(context)
-            .map_err(ws_io_error)
-    }
-}
-
-fn ws_io_error(error: WsError) -> io::Error {
+fn io_error(error: WsError) -> io::Error {
     match error {
         WsError::Io(error) => error,
         other => io::Error::new(io::ErrorKind::InvalidData, other),
