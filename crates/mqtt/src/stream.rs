@@ -167,7 +167,7 @@ impl Eager {
             return;
         }
         #[cfg(target_os = "linux")]
-        let _ = socket2::SockRef::from(&self.tcp).set_tcp_quickack(true);
+        let _ = self.tcp.set_quickack(true);
     }
 }
 
