@@ -94,49 +94,37 @@ pub enum TextError {
     /// An encoding that nothing else reads either.
     #[error("it is UTF-32 text; save it as UTF-8")]
     Utf32,
-    /// No text at all.
-    #[error("it is binary and not text; check that it is the right one")]
+    /// It contains a zero byte: it is binary, or UTF-16 without a byte-order mark.
+    #[error("it is binary and not text; check that it is the right one, and save it as UTF-8")]
     Binary,
 }
 
-/// Bytes as text: UTF-8, or UTF-16 as Windows saves it, with or without a byte-order mark.
+/// Decodes UTF-8, or UTF-16 with a byte-order mark, as Windows saves it. The mark is removed.
 ///
 /// # Errors
-/// When they are in another encoding. None is guessed: the wrong one would give another password.
+/// Fails for any other encoding. None is guessed, because a wrong guess would change a password.
 pub fn text(bytes: &[u8]) -> Result<Cow<'_, str>, TextError> {
-    // What people write begins with a character that is one byte in UTF-8. Where it has a zero beside
-    // it, it was saved as UTF-16.
-    let text = match bytes {
+    let mut text: Cow<'_, str> = match bytes {
         [0xff, 0xfe, 0, 0, ..] | [0, 0, 0xfe, 0xff, ..] => return Err(TextError::Utf32),
-        [0xff, 0xfe, rest @ ..] => Cow::Owned(utf16(rest, u16::from_le_bytes)?),
-        [0xfe, 0xff, rest @ ..] => Cow::Owned(utf16(rest, u16::from_be_bytes)?),
-        [1..=255, 0, ..] => Cow::Owned(utf16(bytes, u16::from_le_bytes)?),
-        [0, 1..=255, ..] => Cow::Owned(utf16(bytes, u16::from_be_bytes)?),
-        _ => Cow::Borrowed(std::str::from_utf8(bytes).map_err(|error| {
+        [0xff, 0xfe, ..] => String::from_utf16le(bytes)
+            .or(Err(TextError::Utf16))?
+            .into(),
+        [0xfe, 0xff, ..] => String::from_utf16be(bytes)
+            .or(Err(TextError::Utf16))?
+            .into(),
+        _ => str::from_utf8(bytes).map(Cow::from).map_err(|error| {
             let before = &bytes[..error.valid_up_to()];
             let line = 1 + before.iter().filter(|byte| **byte == b'\n').count();
             TextError::Encoding { line }
-        })?),
+        })?,
     };
     if text.contains('\0') {
         return Err(TextError::Binary);
     }
-    Ok(match text {
-        Cow::Borrowed(text) => Cow::Borrowed(text.trim_start_matches(MARK)),
-        Cow::Owned(text) if text.starts_with(MARK) => {
-            Cow::Owned(text.trim_start_matches(MARK).to_owned())
-        }
-        text => text,
-    })
-}
-
-fn utf16(bytes: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, TextError> {
-    let (pairs, rest) = bytes.as_chunks();
-    let units = pairs.iter().map(|pair| unit(*pair));
-    let text: Result<String, _> = char::decode_utf16(units).collect();
-    text.ok()
-        .filter(|_| rest.is_empty())
-        .ok_or(TextError::Utf16)
+    if text.starts_with(MARK) {
+        text = text.trim_start_matches(MARK).to_owned().into();
+    }
+    Ok(text)
 }
 
 /// A file's text.
@@ -346,7 +334,7 @@ mod tests {
     use super::*;
 
     /// A text as it may be saved.
-    fn saved(text: &str) -> [Vec<u8>; 7] {
+    fn saved(text: &str) -> [Vec<u8>; 5] {
         let utf16 = |text: &str, bytes: fn(u16) -> [u8; 2]| -> Vec<u8> {
             text.encode_utf16().flat_map(bytes).collect()
         };
@@ -357,8 +345,6 @@ mod tests {
             format!("\u{feff}{marked}").into(),
             utf16(&marked, u16::to_le_bytes),
             utf16(&marked, u16::to_be_bytes),
-            utf16(text, u16::to_le_bytes),
-            utf16(text, u16::to_be_bytes),
         ]
     }
 
@@ -375,7 +361,8 @@ mod tests {
 
     #[test]
     fn no_encoding_is_guessed() {
-        let table: [(&[u8], TextError); 7] = [
+        let table: [(&[u8], TextError); 8] = [
+            (b"a\0b\0", TextError::Binary),
             (b"a\nK\xf6ln", TextError::Encoding { line: 2 }),
             (b"\xff\xfea", TextError::Utf16),
             (b"\xff\xfe\x00\xd8", TextError::Utf16),

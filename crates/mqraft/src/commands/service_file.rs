@@ -76,27 +76,12 @@ impl ConfigFile {
         self.text.clone() + &format!("{gap}{section}").replace('\n', editing::line_end(&self.text))
     }
 
-    /// Encodes a text as the file was, with its byte order mark.
-    fn encode(&self, text: &str) -> Vec<u8> {
-        let mark = if matches!(self.bytes[..], [0xef | 0xfe | 0xff, ..]) {
-            "\u{feff}"
-        } else {
-            ""
-        };
-        let text = format!("{mark}{text}");
-        match self.bytes[..] {
-            [0xfe | 0, ..] => text.encode_utf16().flat_map(u16::to_be_bytes).collect(),
-            [0xff, ..] | [_, 0, ..] => text.encode_utf16().flat_map(u16::to_le_bytes).collect(),
-            _ => text.into_bytes(),
-        }
-    }
-
     /// A message about the file's text.
     pub(super) fn wrong(&self, why: &str) -> Failure {
         Failure::usage(format!("{}: {why}", self.path.display()))
     }
 
-    /// Writes the text and reloads the node. If none runs, the file is checked if `must_pass`. A file that is refused
+    /// Writes the text as UTF-8 and reloads the node. If none runs, the file is checked if `must_pass`. A file that is refused
     /// gets its old text back, and the failure begins with `refusal`.
     pub(super) async fn apply(
         &self,
@@ -105,7 +90,7 @@ impl ConfigFile {
         refusal: &str,
     ) -> Result<Applied, Failure> {
         let taken = async {
-            self.write(&self.encode(text))
+            self.write(text.as_bytes())
                 .map_err(cannot("write", &self.path))?;
             if let Some(lines) = reload::request(Target::File(&self.path)).await? {
                 return Ok(Applied {

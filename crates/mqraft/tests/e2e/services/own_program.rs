@@ -126,9 +126,10 @@ fn service_add_and_set_refuse_the_address_of_the_broker() {
 }
 
 #[test]
-fn a_change_keeps_the_encoding_and_the_line_ends_of_the_file() {
+fn a_change_keeps_the_line_ends_of_the_file_and_writes_utf_8() {
     let bench = Bench::without_broker();
-    let before = "\u{feff}broker = 'mqtt://127.0.0.1:1'\r\ninsecure = true\r\nid = 'a'\r\ndata-dir = 'a' # Tür\r\n";
+    let before =
+        "broker = 'mqtt://127.0.0.1:1'\r\ninsecure = true\r\nid = 'a'\r\ndata-dir = 'a' # Tür\r\n";
     let after = format!("{before}\r\n[service.door]\r\ncommand = [\"true\"]\r\npriority = 7\r\n");
     let encodings: [fn(&str) -> Vec<u8>; 3] = [
         |text| text.into(),
@@ -136,9 +137,9 @@ fn a_change_keeps_the_encoding_and_the_line_ends_of_the_file() {
         |text| text.encode_utf16().flat_map(u16::to_be_bytes).collect(),
     ];
     for encode in encodings {
-        let file = bench.write("gw-1.toml", encode(before));
+        let file = bench.write("gw-1.toml", encode(&format!("\u{feff}{before}")));
         bench.run_ok("service add door --config gw-1.toml -- true");
         bench.run_ok("service set door priority=7 --config gw-1.toml");
-        assert_eq!(fs::read(file).expect("a file"), encode(&after));
+        assert_eq!(fs::read_to_string(file).expect("UTF-8"), after);
     }
 }
