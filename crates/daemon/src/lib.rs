@@ -26,7 +26,6 @@ pub mod key_file;
 pub mod log;
 pub mod node;
 pub mod node_socket;
-pub mod pasted;
 pub mod service;
 pub mod settings;
 pub mod systemd;

@@ -1,7 +1,6 @@
-//! Tips for a command line that was refused: the habits of etcdctl and mosquitto_pub, and pasted text.
+//! Tips for a command line that was refused: the habits of etcdctl and mosquitto_pub.
 
 use clap::error::{ContextKind, ContextValue, ErrorKind};
-use daemon::pasted;
 use daemon::service::args::keys::Key;
 
 /// The commands that take keys.
@@ -86,6 +85,9 @@ const OTHERS: [(&[&str], &str); 22] = [
     (&["version"], "write `mqraft --version`"),
 ];
 
+/// The dashes that word processors make of `--`.
+const DASHES: [char; 6] = ['‐', '‑', '‒', '–', '—', '−'];
+
 /// The words of a command line that are mqraft's own: without its name, and without a program after `--`.
 pub(crate) fn own_words(arguments: &[std::ffi::OsString]) -> Vec<String> {
     let words = arguments.iter().skip(1);
@@ -101,9 +103,6 @@ pub(crate) fn tip(words: &[String], error: &clap::Error) -> Option<String> {
         .or_else(|| context(ContextKind::InvalidSubcommand))
         .or_else(|| context(ContextKind::InvalidArg));
     let refused = refused.unwrap_or_default();
-    if let Some(found) = refused.chars().find_map(pasted::describe) {
-        return Some(format!("{refused:?} holds {found}"));
-    }
     let key = refused
         .strip_prefix("--")
         .filter(|it| Key::find(it).is_some());
@@ -177,10 +176,10 @@ pub(crate) fn mistake(words: &[String], cli: impl FnOnce() -> clap::Command) -> 
         return Some(KEY_PREFIX.to_owned());
     }
     // Such a flag would be taken for a key or a value.
-    let is_dash = |letter| letter == '-' || pasted::DASHES.contains(&letter);
+    let is_dash = |letter| letter == '-' || DASHES.contains(&letter);
     let word = words
         .iter()
-        .find(|word| word.trim_start_matches('-').starts_with(pasted::DASHES))?;
+        .find(|word| word.trim_start_matches('-').starts_with(DASHES))?;
     let name = word.trim_start_matches(is_dash).split('=').next()?;
     has_flag(&cli(), name).then(|| {
         format!("{word:?} begins with a typographic dash, as pasted text has: type --{name}. If it is meant as text, write -- before it")

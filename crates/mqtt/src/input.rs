@@ -34,7 +34,7 @@ const SECRET_FILES: [&str; 6] = ["password", "passwd", "pw", "token", "key", "tx
 #[non_exhaustive]
 pub enum InputError {
     /// The file cannot be read.
-    #[error("cannot read {}: {}{}", path.display(), why_unreadable(source), path_hint(path))]
+    #[error("cannot read {}: {}", path.display(), why_unreadable(source))]
     Unreadable {
         /// The file.
         path: PathBuf,
@@ -223,20 +223,6 @@ pub fn read(path: &Path) -> Result<Vec<u8>, InputError> {
 /// Also the digits of a cluster key alone.
 fn is_key(path: &str) -> bool {
     holds_key(path) || path.len() == 64 && path.bytes().all(|byte| byte.is_ascii_hexdigit())
-}
-
-/// A clause on what a shell would have taken out of this path, or nothing.
-fn path_hint(path: &Path) -> &'static str {
-    match path.to_string_lossy() {
-        _ if path.exists() => "",
-        text if text.contains(['“', '”', '„', '‘', '’']) => {
-            ". It holds a typographic quote, as pasted text has: type \" in its place"
-        }
-        _ if path.iter().any(|part| part == "~") => {
-            ". Only a shell replaces ~: write the home directory out"
-        }
-        _ => "",
-    }
 }
 
 /// Why a file cannot be read, and what to do about it.

@@ -14,7 +14,6 @@ use super::section::{self, SERVICE, line_at};
 use super::spec::{InFile, SETTINGS};
 use super::{spelling, unreadable};
 use crate::exit::{Failure, plain_words};
-use crate::pasted;
 
 /// A configuration file that has been read.
 #[derive(Default)]
@@ -157,11 +156,9 @@ impl Mistake {
         Mistake { offset, message }
     }
 
-    /// The line in `text`, and the message with a hint at pasted characters.
+    /// The line in `text`, and the message.
     fn locate(self, text: &str) -> (usize, String) {
-        let line = line_at(text, self.offset);
-        let hint = pasted::hint_for_code(text.lines().nth(line - 1).unwrap_or_default());
-        (line, self.message + &hint)
+        (line_at(text, self.offset), self.message)
     }
 
     /// An error of the parser; `offset` counts if the error has no place of its own.

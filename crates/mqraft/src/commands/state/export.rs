@@ -4,7 +4,6 @@ use std::path::PathBuf;
 
 use clap::Args;
 use daemon::exit::{Exit, Failure};
-use daemon::pasted;
 use daemon::settings::ConnectionArgs;
 use raft_over_mqtt::Error;
 use raft_over_mqtt::kv::{Imported, KeyLine, KeyRange};
@@ -58,9 +57,8 @@ impl Import {
         // Read before connecting: a slow pipe must not use up the timeout.
         let text = source::read_text(&self.file, "a file of keys", MAX_FILE)?;
         let lines = KeyLine::parse_all(&text).map_err(|error| {
-            let (name, line) = (source::name(&self.file), text.lines().nth(error.line - 1));
-            let hint = pasted::hint_for_code(line.unwrap_or_default());
-            Failure::usage(format!("{name}, {error}{hint}; nothing was imported"))
+            let name = source::name(&self.file);
+            Failure::usage(format!("{name}, {error}; nothing was imported"))
         })?;
         let kv = context.kv(self.connection).await?;
         let mut done = Imported::default();

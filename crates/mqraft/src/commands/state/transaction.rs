@@ -4,7 +4,6 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use daemon::exit::Failure;
-use daemon::pasted;
 use daemon::settings::ConnectionArgs;
 use raft_over_mqtt::__private::{TransactionDocument, input};
 use raft_over_mqtt::kv::{ActionResult, Transaction};
@@ -22,10 +21,8 @@ fn read(path: &Path) -> Result<Transaction, Failure> {
         "the document of a transaction",
         input::MAX_FILE as usize,
     )?;
-    let transaction = TransactionDocument::parse(text.as_bytes()).map_err(|error| {
-        let hint = pasted::hint_for_code(&text);
-        Failure::usage(format!("the transaction: {error}{hint}"))
-    })?;
+    let transaction = TransactionDocument::parse(text.as_bytes())
+        .map_err(|error| Failure::usage(format!("the transaction: {error}")))?;
     transaction.check_size()?;
     Ok(transaction)
 }

@@ -47,7 +47,7 @@ fn an_import_that_is_refused_writes_nothing() {
     let first = r#"{"key":"a","value":"1"}"#;
     for (second, code, why) in [
         (r#"{"key":"b","value":null}"#, 2, "keys, line 2"),
-        ("{“key”:“b”}", 2, "typographic quote"),
+        ("{“key”:“b”}", 2, "keys, line 2"),
         (
             r#"{"key":"door","value":"shut"}"#,
             1,
