@@ -5,6 +5,7 @@ use std::sync::LazyLock;
 
 use base64::Engine;
 use clap::ValueEnum;
+use comfy_table::{Table, presets};
 use daemon::exit::{Exit, Failure};
 use daemon::log;
 use host::escape;
@@ -143,47 +144,33 @@ pub(crate) fn field(text: impl AsRef<[u8]>) -> String {
     }
 }
 
-/// Lines up columns; the first row is the head.
+/// Formats rows as left-aligned columns.
 pub(crate) fn table(rows: &[Vec<String>]) -> String {
-    let fields = |row: &Vec<String>| row.iter().map(field).collect();
-    let rows: Vec<Vec<String>> = rows.iter().map(fields).collect();
-    let columns = rows.iter().map(Vec::len).max().unwrap_or(0);
-    let width = |column: usize| {
-        let cells = rows.iter().filter_map(|row| row.get(column));
-        cells.map(|cell| cell.chars().count()).max().unwrap_or(0)
-    };
-    let widths: Vec<usize> = (0..columns).map(width).collect();
-    let lines = rows.iter().map(|row| {
-        let cells = row.iter().zip(&widths);
-        let padded: Vec<String> = cells
-            .map(|(cell, width)| format!("{cell:width$}"))
-            .collect();
-        padded.join("  ").trim_end().to_owned()
-    });
-    lines.collect::<Vec<_>>().join("\n")
+    borderless(rows).trim_fmt()
 }
 
-/// Lines up a column of names to the left and figures to the right of theirs; the first row is the head.
+/// Formats a header and rows as a column of names, followed by right-aligned figures. Omits columns without figures.
 #[cfg(feature = "demo")]
 pub(crate) fn figures(rows: &[Vec<String>]) -> String {
-    let mut lines = vec![String::new(); rows.len()];
-    for column in 0..rows.iter().map(Vec::len).max().unwrap_or(0) {
-        let cell = |row: &Vec<String>| row.get(column).cloned().unwrap_or_default();
-        let width = rows.iter().map(|row| cell(row).chars().count()).max();
-        let width = width.unwrap_or(0);
-        // A column that says nothing but its name is none.
-        if column > 0 && rows.iter().skip(1).all(|row| cell(row).is_empty()) {
-            continue;
-        }
-        for (line, row) in lines.iter_mut().zip(rows) {
-            *line += &match column {
-                0 => format!("{:<width$}", cell(row)),
-                _ => format!("  {:>width$}", cell(row)),
-            };
+    let mut table = borderless(rows);
+    for column in table.column_iter_mut().skip(1) {
+        column.set_cell_alignment(comfy_table::CellAlignment::Right);
+        let mut cells = rows.iter().skip(1).filter_map(|row| row.get(column.index));
+        if cells.all(String::is_empty) {
+            column.set_constraint(comfy_table::ColumnConstraint::Hidden);
         }
     }
-    let lines = lines.iter().map(|line| line.trim_end());
-    lines.collect::<Vec<_>>().join("\n")
+    table.trim_fmt()
+}
+
+fn borderless(rows: &[Vec<String>]) -> Table {
+    let mut table = Table::new();
+    table.load_style(presets::NOTHING);
+    table.add_rows(rows.iter().map(|row| row.iter().map(field)));
+    for column in table.column_iter_mut() {
+        column.set_padding((0, 2));
+    }
+    table
 }
 
 #[cfg(test)]
