@@ -4,6 +4,8 @@ use std::fmt;
 use std::net::IpAddr;
 use std::str::FromStr;
 
+use ipnet::IpNet;
+
 const EXAMPLE: &str = "write it as in 192.0.2.7/24, 192.0.2.7/24@eth0 or 2001:db8::7/64";
 
 /// An address with the length of its network's prefix.
@@ -39,15 +41,15 @@ impl FromStr for Address {
         let ip: IpAddr = ip
             .parse()
             .map_err(|_| format!("it is no IP address: {EXAMPLE}"))?;
-        let (bits, width) = bits(ip);
+        let width = IpNet::from(ip).max_prefix_len();
         // As in keepalived and `ip`.
         let prefix = prefix
             .map_or(Some(width), |prefix| prefix.parse().ok())
             .filter(|prefix| (1..=width).contains(prefix));
         let prefix = prefix.ok_or(format!("the prefix has 1 to {width} bits: {EXAMPLE}"))?;
-        let all_hosts = (1u128 << (width - prefix)) - 1;
+        let network = IpNet::new_assert(ip, prefix);
         let is_whole_network =
-            ip.is_ipv4() && prefix < 31 && [0, all_hosts].contains(&(bits & all_hosts));
+            ip.is_ipv4() && prefix < 31 && [network.network(), network.broadcast()].contains(&ip);
         let is_broadcast = ip == IpAddr::from([255; 4]);
         if is_broadcast
             || ip.is_unspecified()
@@ -74,17 +76,7 @@ impl fmt::Display for Address {
 
 /// Whether an address lies in the network of another.
 pub(super) fn is_in(ip: IpAddr, other: IpAddr, prefix: u8) -> bool {
-    let ((own, width), (other, other_width)) = (bits(ip), bits(other));
-    width == other_width
-        && (own ^ other).checked_shr(width.saturating_sub(prefix).into()) == Some(0)
-}
-
-/// An address as a number, and how many bits it has.
-fn bits(ip: IpAddr) -> (u128, u8) {
-    match ip {
-        IpAddr::V4(ip) => (ip.to_bits().into(), 32),
-        IpAddr::V6(ip) => (ip.to_bits(), 128),
-    }
+    IpNet::new(other, prefix).is_ok_and(|network| network.contains(&ip))
 }
 
 #[cfg(test)]
