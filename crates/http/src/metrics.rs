@@ -17,7 +17,7 @@ use raft_over_mqtt::{Client, RaftNode, Role, Status};
 use tokio::sync::Mutex;
 
 use crate::confirmed::ConfirmedServices;
-use crate::reply::{Content, Reply, reply, text};
+use crate::reply::{Reply, reply, text};
 use crate::source::{Source, judge};
 
 /// How old figures may be: more frequent scrapes get the same figures, without asking the node.
@@ -113,11 +113,7 @@ impl Sampler {
             verdict(&mut page, &judge(facts, known.as_deref().ok()));
         }
         let content_type = "text/plain; version=0.0.4; charset=utf-8";
-        reply(
-            StatusCode::OK,
-            content_type,
-            Content::Whole(page.text.into()),
-        )
+        reply(StatusCode::OK, content_type, page.text)
     }
 }
 

@@ -2,7 +2,7 @@
 
 use hyper::StatusCode;
 
-use crate::reply::{Content, Reply, reply};
+use crate::reply::{Reply, reply};
 
 const HTML: &str = "text/html; charset=utf-8";
 const CSS: &str = "text/css; charset=utf-8";
@@ -27,8 +27,7 @@ const FILES: [(&str, &str, &str); 13] = [
 
 pub(crate) fn file(path: &str) -> Option<Reply> {
     let (_, content_type, text) = FILES.iter().find(|(name, ..)| *name == path)?;
-    let content = Content::Whole(text.as_bytes().into());
-    Some(reply(StatusCode::OK, content_type, content))
+    Some(reply(StatusCode::OK, content_type, *text))
 }
 
 #[cfg(test)]

@@ -1,11 +1,12 @@
 //! Answers: their bodies, and the headers that all of them have.
 
 use std::pin::Pin;
-use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
-use hyper::body::{Body, Frame, SizeHint};
+use futures_util::{Stream, StreamExt, stream};
+use http_body_util::{Either, Full, StreamBody};
+use hyper::body::Frame;
 use hyper::header::{HeaderName, HeaderValue};
 use hyper::{Response, StatusCode, header};
 use serde_json::json;
@@ -26,44 +27,17 @@ const HEADERS: [(HeaderName, &str); 4] = [
 /// How often a stream says that it lives, so that neither end keeps a connection that is none.
 pub(crate) const KEEP_ALIVE: Duration = Duration::from_secs(15);
 
-/// A body: all of it, or piece after piece.
-pub(crate) enum Content {
-    Whole(Bytes),
-    Stream(mpsc::Receiver<Bytes>),
-}
+/// A response whose body is either complete or a stream.
+pub(crate) type Reply = Response<Either<Full<Bytes>, StreamBody<Frames>>>;
 
-pub(crate) type Reply = Response<Content>;
+type Frames = Pin<Box<dyn Stream<Item = Result<Frame<Bytes>, !>> + Send>>;
 
-impl Body for Content {
-    type Data = Bytes;
-    type Error = !;
-
-    fn poll_frame(
-        self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, !>>> {
-        let piece = match self.get_mut() {
-            Content::Whole(bytes) if bytes.is_empty() => Poll::Ready(None),
-            Content::Whole(bytes) => Poll::Ready(Some(std::mem::take(bytes))),
-            Content::Stream(pieces) => pieces.poll_recv(cx),
-        };
-        piece.map(|piece| piece.map(|piece| Ok(Frame::data(piece))))
-    }
-
-    fn is_end_stream(&self) -> bool {
-        matches!(self, Content::Whole(bytes) if bytes.is_empty())
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        match self {
-            Content::Whole(bytes) => SizeHint::with_exact(bytes.len() as u64),
-            Content::Stream(_) => SizeHint::default(),
-        }
-    }
-}
-
-pub(crate) fn reply(status: StatusCode, content_type: &'static str, content: Content) -> Reply {
-    let mut reply = Response::new(content);
+pub(crate) fn reply(
+    status: StatusCode,
+    content_type: &'static str,
+    body: impl Into<Bytes>,
+) -> Reply {
+    let mut reply = Response::new(Either::Left(Full::new(body.into())));
     *reply.status_mut() = status;
     let headers = reply.headers_mut();
     for (name, value) in HEADERS {
@@ -75,22 +49,20 @@ pub(crate) fn reply(status: StatusCode, content_type: &'static str, content: Con
 }
 
 pub(crate) fn text(status: StatusCode, text: impl Into<Bytes>) -> Reply {
-    reply(
-        status,
-        "text/plain; charset=utf-8",
-        Content::Whole(text.into()),
-    )
+    reply(status, "text/plain; charset=utf-8", text)
 }
 
 /// A JSON object, on a line of its own.
 pub(crate) fn json(status: StatusCode, json: &[u8]) -> Reply {
-    let line = [json, b"\n"].concat();
-    reply(status, "application/json", Content::Whole(line.into()))
+    reply(status, "application/json", [json, b"\n"].concat())
 }
 
 /// Server-sent events.
-pub(crate) fn events(pieces: mpsc::Receiver<Bytes>) -> Reply {
-    let mut reply = reply(StatusCode::OK, "text/event-stream", Content::Stream(pieces));
+pub(crate) fn events(mut pieces: mpsc::Receiver<Bytes>) -> Reply {
+    let frames =
+        stream::poll_fn(move |cx| pieces.poll_recv(cx)).map(|piece| Ok(Frame::data(piece)));
+    let mut reply = reply(StatusCode::OK, "text/event-stream", "");
+    *reply.body_mut() = Either::Right(StreamBody::new(Box::pin(frames)));
     // A proxy would else wait until it has many.
     let no = HeaderValue::from_static("no");
     reply
@@ -101,25 +73,11 @@ pub(crate) fn events(pieces: mpsc::Receiver<Bytes>) -> Reply {
 
 /// Ends the stream of an answer, if it has one, when `end` is ready.
 pub(crate) fn until(reply: Reply, end: impl Future<Output = ()> + Send + 'static) -> Reply {
-    reply.map(|content| {
-        let Content::Stream(mut pieces) = content else {
-            return content;
-        };
-        let (sender, passed) = mpsc::channel(1);
-        tokio::spawn(async move {
-            let pass = async {
-                while let Some(piece) = pieces.recv().await
-                    && sender.send(piece).await.is_ok()
-                {}
-            };
-            tokio::select! {
-                biased;
-                () = end => {}
-                () = sender.closed() => {}
-                () = pass => {}
-            }
-        });
-        Content::Stream(passed)
+    reply.map(|body| match body {
+        Either::Right(frames) => {
+            Either::Right(StreamBody::<Frames>::new(Box::pin(frames.take_until(end))))
+        }
+        complete => complete,
     })
 }
 
