@@ -1,16 +1,16 @@
 //! A change of this machine's configuration file by `mqraft service add`, `set` or `remove`. It never goes through the
 //! cluster.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, Write};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use daemon::exit::{Exit, Failure};
 use daemon::service::config::reload::{self, Target};
 use daemon::service::config::{self, Checked};
 use daemon::settings::{self, Layer, Reader, editing};
-use raft_over_mqtt::__private::input;
+use raft_over_mqtt::__private::{input, replace_file};
+use raft_over_mqtt::Error;
 
 use super::init::paths::cannot;
 use crate::context::Context;
@@ -25,7 +25,7 @@ pub(super) struct ConfigFile {
     /// The file without links, so that a link stays one.
     real: PathBuf,
     /// Locked in place of the file, which is replaced.
-    directory: File,
+    _directory: File,
 }
 
 /// The result of a change.
@@ -57,7 +57,7 @@ impl ConfigFile {
             text: editing::with_toml_line_ends(&text),
             bytes,
             real,
-            directory,
+            _directory: directory,
         })
     }
 
@@ -129,37 +129,18 @@ impl ConfigFile {
     /// Replaces the file at once, so that a power cut leaves a whole one. Where that is not possible, as with a file
     /// that is mounted into a container, it is overwritten.
     fn write(&self, text: &[u8]) -> io::Result<()> {
-        let new = self
-            .real
-            .with_extension(format!("{}.new", std::process::id()));
-        let replaced =
-            write_like(&self.real, &new, text).and_then(|()| fs::rename(&new, &self.real));
-        let Err(error) = replaced else {
-            return self.directory.sync_all();
-        };
-        let _ = fs::remove_file(&new);
-        if error.kind() == io::ErrorKind::StorageFull {
-            return Err(error);
+        match replace_file(&self.real, text) {
+            Ok(()) => return Ok(()),
+            Err(Error::File { source, .. }) if source.kind() == io::ErrorKind::StorageFull => {
+                return Err(source);
+            }
+            Err(_) => {}
         }
         let mut file = File::options().write(true).open(&self.real)?;
         file.write_all(text)?;
         file.set_len(text.len() as u64)?;
         file.sync_all()
     }
-}
-
-/// Writes a new file with the owner and the mode of the old one.
-fn write_like(old: &Path, new: &Path, text: &[u8]) -> io::Result<()> {
-    let old = old.metadata()?;
-    let mut file = File::options()
-        .write(true)
-        .create_new(true)
-        .mode(0o600)
-        .open(new)?;
-    fchown(&file, Some(old.uid()), Some(old.gid()))?;
-    file.set_permissions(old.permissions())?;
-    file.write_all(text)?;
-    file.sync_all()
 }
 
 /// The answer of a command: these lines, and the command for the other machines below its heading.
