@@ -67,10 +67,20 @@ fn hidden_from_user(configuration: Option<&Path>) -> Replacements {
                 });
             Some(Vec::from_iter(urls).join(","))
         }
-        "MQRAFT_KEY" | "MQRAFT_CERT" if !value.contains("PRIVATE KEY") => Some(value.clone()),
+        "MQRAFT_KEY" | "MQRAFT_CERT_KEY" | "MQRAFT_CERT" if !value.contains("PRIVATE KEY") => {
+            Some(value.clone())
+        }
         _ => None,
     };
-    let names = ["BROKER", "PROXY", "PASSWORD", "KEY", "CERT", "CLUSTER_KEY"];
+    let names = [
+        "BROKER",
+        "PROXY",
+        "PASSWORD",
+        "KEY",
+        "CERT_KEY",
+        "CERT",
+        "CLUSTER_KEY",
+    ];
     let replace = |name: String| {
         let value = std::env::var(&name).ok()?;
         let new = without_secret(&name, &value);

@@ -119,7 +119,7 @@ pub fn broker_variables(layer: &Layer) -> Vec<(&'static str, OsString)> {
         ("MQRAFT_PASSWORD_FILE", path(&layer.password_file)),
         ("MQRAFT_CA", path(&layer.ca)),
         ("MQRAFT_CERT", path(&layer.cert)),
-        ("MQRAFT_KEY", path(&layer.key)),
+        ("MQRAFT_CERT_KEY", path(&layer.key)),
         ("MQRAFT_MQTT_VERSION", version.map(Into::into)),
         ("MQRAFT_ALPN", text(&layer.alpn)),
         // An empty variable would count as not set.

@@ -129,7 +129,7 @@ async fn run_command(
         .args(arguments)
         .env("MQRAFT_EVENT", kind)
         .env("MQRAFT_EVENT_KEY", key.as_ref())
-        // This older name is also a setting; an mqraft that the command runs can tell the two apart.
+        // Scripts for 0.6.0 read the key here. It also names a setting, so the next line preserves that one.
         .env("MQRAFT_KEY", key.as_ref())
         .envs(settings::cert_key().map(|file| ("MQRAFT_CERT_KEY", file)))
         .env("MQRAFT_REVISION", event.revision().to_string())

@@ -5,7 +5,7 @@
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{PermissionsExt, chown, lchown, symlink};
 
-use testkit::{Bench, Broker, Process, Text};
+use testkit::{Bench, Broker, Certificates, Process, Text};
 
 use super::node_services::{configure, expect_notes, node, notes, section};
 
@@ -225,4 +225,29 @@ fn passwords_reach_neither_another_user_nor_the_status() {
     status.assert_lacks("hunter2");
     let added = bench.run_ok("service add more --config gw-1.toml -- sleep 600");
     added.assert_stdout_has("can read the cluster key");
+}
+
+#[test]
+fn a_private_key_that_is_given_as_text_does_not_reach_another_user() {
+    let dir = testkit::temp_dir();
+    let certificates = Certificates::generate(&dir);
+    let pair = certificates.client("gw-1");
+    let broker = Broker::builder().mutual_tls(&certificates).start();
+    let Some(bench) = open_to_others(Bench::of(broker)) else {
+        return;
+    };
+    let [ca, cert, key] = [certificates.ca, pair.certificate, pair.key]
+        .map(|path| fs::read_to_string(path).expect("PEM"));
+    let text = format!(
+        "broker = {:?}\nca = {ca:?}\ncert = {cert:?}\nkey = {key:?}\n\
+         insecure = true\nid = 'gw-1'\nvoters = ['gw-1']\ndata-dir = 'data'\n\
+         [service.own]\nuser = 'nobody'\ncommand = 'echo own has $(env | grep -c BEGIN.PRIVAT[E]).; exec sleep 600'\n\
+         [service.plain]\ncommand = 'echo plain has $(printenv MQRAFT_CERT_KEY | grep -c BEGIN).; exec sleep 600'\n",
+        bench.mosquitto().tls_url()
+    );
+    bench.write("gw-1.toml", text);
+    set_mode(&bench, "gw-1.toml", 0o600);
+    let node = bench.process("node --config gw-1.toml");
+    node.expect_log("own has 0.");
+    node.expect_log("plain has 1.");
 }
