@@ -8,7 +8,8 @@
 //!
 //! - A program starts only under a claim, and its watchdog's deadline never lies beyond that claim.
 //! - A blocked stderr never delays the node or a claim's renewal.
-//! - Released flags, variables, configuration keys, exit codes and log targets keep their meaning.
+//! - The flags, variables, configuration keys, exit codes and log targets that the last release
+//!   documents keep their meaning.
 //!
 //! # Where to start
 //!
