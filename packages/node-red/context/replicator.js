@@ -82,19 +82,16 @@ class Replicator {
     ending.signal.addEventListener('abort', () => {
       this.#cache.isActive = false;
     });
-    /** @type {Promise<void>} */
-    let writing;
     let isLoaded = false;
-    const loaded = new Promise((resolve) => {
-      const open = async () => {
-        const writer = await this.#takeOver(new Writer(state, this.#prefix, role.signal), isActive);
-        isLoaded = true;
-        this.#cache.isActive = !ending.signal.aborted;
-        resolve(undefined);
-        return writer;
-      };
-      writing = this.#write(open, ending.signal);
-    });
+    const { promise: loaded, resolve } = Promise.withResolvers();
+    const open = async () => {
+      const writer = await this.#takeOver(new Writer(state, this.#prefix, role.signal), isActive);
+      isLoaded = true;
+      this.#cache.isActive = !ending.signal.aborted;
+      resolve(undefined);
+      return writer;
+    };
+    const writing = this.#write(open, ending.signal);
     const finish = async () => {
       ending.abort();
       const timer = setTimeout(() => role.abort(), isLoaded ? LAST_FLUSH : 0);

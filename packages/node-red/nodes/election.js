@@ -3,6 +3,7 @@
 
 const { once } = require('node:events');
 const { setTimeout: sleep } = require('node:timers/promises');
+const { isDeepStrictEqual } = require('node:util');
 const { milliseconds, number, wrong } = require('../options.js');
 const { persist, running, showing, waiting } = require('./common.js');
 
@@ -74,7 +75,7 @@ class Candidacy {
     if (this.unfit && !this.#gates.has(this.unfit.gate)) this.declare(undefined).catch(() => {});
     this.#grace = this.#setting('grace') ?? GRACE;
     const options = { priority: this.#setting('priority'), failback: this.#setting('failback') };
-    if (JSON.stringify(options) === JSON.stringify(this.#campaign?.options)) return;
+    if (isDeepStrictEqual(options, this.#campaign?.options)) return;
     this.#campaign?.stop.abort();
     this.#campaign = { options, stop: new AbortController() };
     const { signal } = this.#campaign.stop;

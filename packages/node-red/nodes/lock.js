@@ -45,8 +45,8 @@ function acquiring(node, config, cluster) {
   const take = async (name, wait) => {
     // A message that does not wait finds the lock taken, by the one before it or by somebody else.
     const isLate = wait === 0 && queues.has(name);
-    if (!queues.has(name)) queues.set(name, new Queue(([ask]) => [ask()]));
-    const [queue, since] = [queues.get(name), performance.now()];
+    const queue = queues.getOrInsertComputed(name, () => new Queue(([ask]) => [ask()]));
+    const since = performance.now();
     waits++;
     show();
     try {

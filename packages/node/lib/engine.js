@@ -70,20 +70,19 @@ async function ask(request, { signal, background = false, warn } = {}) {
     if (error.code === 'NATIVE') throw error;
     throw new RaftError({ code: 'OPTION', message: `${request.op}: ${inWords(error.message)}` });
   }
-  let abort;
+  const { promise, resolve, reject } = Promise.withResolvers();
+  const settle = (failure, answer) => (failure ? reject(new RaftError(failure)) : resolve(answer));
+  const abort = () => {
+    if (engine.cancel(number)) waiting.delete(number);
+    else waiting.set(number, { background: true });
+    keepAlive();
+    reject(signal.reason);
+  };
+  waiting.set(number, { settle, warn, background, isEndless: ENDLESS.has(request.op) });
+  keepAlive();
+  signal?.addEventListener('abort', abort, { once: true });
   try {
-    return await new Promise((resolve, reject) => {
-      const settle = (failure, answer) => (failure ? reject(new RaftError(failure)) : resolve(answer));
-      waiting.set(number, { settle, warn, background, isEndless: ENDLESS.has(request.op) });
-      keepAlive();
-      abort = () => {
-        if (engine.cancel(number)) waiting.delete(number);
-        else waiting.set(number, { background: true });
-        keepAlive();
-        reject(signal.reason);
-      };
-      signal?.addEventListener('abort', abort, { once: true });
-    });
+    return await promise;
   } catch (error) {
     // Made anew here, where the stack shows the caller.
     throw error instanceof RaftError && error !== signal?.reason ? new RaftError(error) : error;
