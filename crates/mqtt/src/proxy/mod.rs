@@ -12,7 +12,9 @@ use std::str::FromStr;
 use crate::url::{BrokerUrl, UrlError};
 
 pub(crate) use environment::{Way, of_environment};
-pub(crate) use tunnel::{may_pass, open as open_tunnel};
+#[cfg(feature = "websocket")]
+pub(crate) use tunnel::may_pass;
+pub(crate) use tunnel::open as open_tunnel;
 
 /// Whether the broker is reached through an HTTP proxy.
 ///
