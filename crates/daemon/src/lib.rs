@@ -8,7 +8,8 @@
 //!
 //! - A program starts only under a claim, and its watchdog's deadline never lies beyond that claim.
 //! - A blocked stderr never delays the node or a claim's renewal.
-//! - Released flags, variables, configuration keys, exit codes and log targets keep their meaning.
+//! - The flags, variables, configuration keys, exit codes and log targets that the last release
+//!   documents keep their meaning.
 //!
 //! # Where to start
 //!
@@ -26,7 +27,6 @@ pub mod key_file;
 pub mod log;
 pub mod node;
 pub mod node_socket;
-pub mod pasted;
 pub mod service;
 pub mod settings;
 pub mod systemd;

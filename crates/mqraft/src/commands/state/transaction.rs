@@ -4,7 +4,6 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use daemon::exit::Failure;
-use daemon::pasted;
 use daemon::settings::ConnectionArgs;
 use integrations::TransactionDocument;
 use raft_over_mqtt::__private::input;
@@ -23,10 +22,8 @@ fn read(path: &Path) -> Result<Transaction, Failure> {
         "the document of a transaction",
         input::MAX_FILE as usize,
     )?;
-    let transaction = TransactionDocument::parse(text.as_bytes()).map_err(|error| {
-        let hint = pasted::hint_for_code(&text);
-        Failure::usage(format!("the transaction: {error}{hint}"))
-    })?;
+    let transaction = TransactionDocument::parse(text.as_bytes())
+        .map_err(|error| Failure::usage(format!("the transaction: {error}")))?;
     transaction.check_size()?;
     Ok(transaction)
 }
