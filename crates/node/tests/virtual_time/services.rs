@@ -111,9 +111,7 @@ async fn work_that_keeps_panicking_lets_others_come_first() {
 async fn a_node_without_services_keeps_a_cluster_in_which_its_peers_service_is_stopped() {
     for is_stopped in [false, true] {
         let mut cluster = TestCluster::start_with(["a", "b"], |url, name| {
-            Ok(RaftNode::initialize(mqtt(url), name)
-                .auto()
-                .tiebreaker("broker"))
+            Ok(RaftNode::initialize(mqtt(url), name).auto())
         })
         .await;
         let kv = cluster.node("a").kv();
@@ -130,6 +128,7 @@ async fn a_node_without_services_keeps_a_cluster_in_which_its_peers_service_is_s
         cluster.cut_power("b");
         cluster.wipe_disk("a");
         let plain = cluster.restart("b").await;
+        tokio::time::sleep(Duration::from_secs(3)).await;
         cluster.restart("a").await;
         let leader = plain.wait_for_leader(Duration::from_secs(60)).await;
         assert_eq!(leader.is_err(), is_stopped, "{leader:?}");
