@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 use daemon::exit::Failure;
 use daemon::settings::{ConnectionArgs, Span};
-use raft_over_mqtt::admin::{LeaseChoice, LeaseSource};
+use raft_over_mqtt::admin::LeaseChoice;
 use serde_json::json;
 
 use crate::context::Context;
@@ -71,18 +71,13 @@ impl ClusterSettings {
             .lease_reads
             .map_or(current.lease_reads, |on| on == OnOff::On);
         let fixes = choice == LeaseChoice::Fixed;
-        // Every build leaves other lengths alone, so their source need not be recorded.
+        // A lease of any other length counts as an operator's, so their source need not be recorded.
         let is_ambiguous = settings.has_automatic_lease() || settings.has_failover_lease();
         if settings != current || choice == LeaseChoice::Automatic || (fixes && is_ambiguous) {
             agreed = client.kv().change_settings(settings, choice).await?;
         }
         let (settings, source) = (agreed.settings, agreed.lease_source());
         let lease = settings.lease();
-        if fixes && source != LeaseSource::Operator {
-            daemon::log::raw_line(&format!(
-                "warning: the leader runs an older build, which may change a lease of {lease:?}: repeat this command when all nodes are upgraded"
-            ));
-        }
         let source = source.as_str();
         let reads = if settings.lease_reads { "on" } else { "off" };
         output::answer(

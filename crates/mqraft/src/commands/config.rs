@@ -51,7 +51,7 @@ impl ConfigCommand {
             ConfigCommand::Reload { pid: None } => {
                 let path = settings::config_path(context.config.clone())?;
                 let lines = reload::request(Target::File(&path)).await?.ok_or_else(|| {
-                    let why = format!("no node runs with {}: start it, or check the file with `mqraft config check`. A node of version 0.1.0 does not answer this command: restart it", path.display());
+                    let why = format!("no node runs with {}: start it, or check the file with `mqraft config check`", path.display());
                     Failure::new(Exit::Negative, why)
                 })?;
                 (lines, "reloaded".to_owned())
@@ -100,7 +100,7 @@ fn print_checked(
     output::answer(context.format, text, json)
 }
 
-/// For a node without a file, or of an earlier release.
+/// For a node without a file.
 fn hang_up(pid: i32) -> Result<String, Failure> {
     let process = Pid::from_raw(pid).expect("the parser takes only positive numbers");
     kill_process(process, Signal::HUP).map_err(|error| {

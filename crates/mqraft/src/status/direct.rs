@@ -5,9 +5,6 @@ use std::collections::BTreeSet;
 use raft_over_mqtt::Client;
 use raft_over_mqtt::admin::NodeStatus;
 
-/// The version that refuses the setting.
-const WITHOUT_DIRECT: &str = "0.1.0";
-
 /// The line that names them, with its end; nothing for a cluster in which no node may have any.
 pub(crate) fn line(client: &Client, statuses: &[NodeStatus]) -> String {
     let (mut paths, mut without_setting) = (BTreeSet::new(), Vec::new());
@@ -31,11 +28,7 @@ pub(crate) fn line(client: &Client, statuses: &[NodeStatus]) -> String {
 
 /// The cost and the remedy when no two of the nodes that are online are connected.
 fn remedy(statuses: &[NodeStatus], without_setting: &[&str]) -> String {
-    let has_old_node = statuses.iter().any(|it| it.version == WITHOUT_DIRECT);
     let remedy = match without_setting {
-        _ if has_old_node => format!(
-            "upgrade the nodes of version {WITHOUT_DIRECT}, and then give them the setting --direct too"
-        ),
         [] if statuses.len() == 1 => "start the other machine".to_owned(),
         [] => "allow the port of --direct between the machines".to_owned(),
         names => format!("give {} the setting --direct too", names.join(" and ")),

@@ -112,21 +112,19 @@ struct Encoded {
     hazards: Vec<Hazard>,
     warnings: Vec<String>,
     values: Vec<(String, String)>,
-    /// The key of the lack, if there is one, and then of each warning. Missing before 0.4.
-    keys: Option<Vec<Option<String>>>,
+    /// The key of the lack, if there is one, and then of each warning.
+    keys: Vec<Option<String>>,
 }
 
 impl From<Report> for Encoded {
     fn from(report: Report) -> Encoded {
         Encoded {
-            keys: Some(
-                report
-                    .lack
-                    .iter()
-                    .chain(&report.warnings)
-                    .map(|it| it.key.clone())
-                    .collect(),
-            ),
+            keys: report
+                .lack
+                .iter()
+                .chain(&report.warnings)
+                .map(|it| it.key.clone())
+                .collect(),
             lack: report.lack.map(|it| it.text),
             hazards: report.hazards,
             warnings: report.warnings.into_iter().map(|it| it.text).collect(),
@@ -136,20 +134,8 @@ impl From<Report> for Encoded {
 }
 
 impl From<Encoded> for Report {
-    fn from(mut encoded: Encoded) -> Report {
-        let keys = encoded.keys.unwrap_or_else(|| {
-            encoded
-                .hazards
-                .iter_mut()
-                .for_each(|it| it.key = key_of_older_release(&it.why));
-            encoded
-                .lack
-                .iter()
-                .chain(&encoded.warnings)
-                .map(|it| key_of_older_release(it))
-                .collect()
-        });
-        let mut keys = keys.into_iter();
+    fn from(encoded: Encoded) -> Report {
+        let mut keys = encoded.keys.into_iter();
         let mut remark = |text| Remark {
             key: keys.next().flatten(),
             text,
@@ -163,23 +149,14 @@ impl From<Encoded> for Report {
     }
 }
 
-/// Releases before 0.4 name the key only as the first word of a message.
-fn key_of_older_release(text: &str) -> Option<String> {
-    let mut words = text.trim_start_matches(['`', '-']).split(['`', ' ', ':']);
-    words.next().map(str::to_owned)
-}
-
 #[test]
-fn reports_pass_between_releases() {
-    let old =
-        r#"{"lack":"--address x: no","hazards":[],"warnings":["`env-file`: odd"],"values":[]"#;
-    let mut report: Report = serde_json::from_str(&format!("{old}}}")).unwrap();
+fn reports_keep_the_encoding_of_the_last_release() {
+    let released = r#"{"lack":"--address x: no","hazards":[],"warnings":["odd"],"values":[],"keys":["address",null]}"#;
+    let report: Report = serde_json::from_str(released).unwrap();
     assert_eq!(
         report.lack.as_ref().unwrap().key.as_deref(),
         Some("address")
     );
-    assert_eq!(report.warnings[0].key.take().as_deref(), Some("env-file"));
-    let new = serde_json::to_string(&report).unwrap();
-    assert!(new.starts_with(old), "{new}");
-    assert_eq!(serde_json::from_str::<Report>(&new).unwrap(), report);
+    assert_eq!(report.warnings[0].key, None);
+    assert_eq!(serde_json::to_string(&report).unwrap(), released);
 }
