@@ -37,7 +37,6 @@ builder.rs            request_timeout     requestTimeout
 builder.rs            keys                clusterKeyFile
 builder.rs            cluster_key         clusterKey
 builder.rs            insecure            insecure
-builder.rs            frame_version       frameVersion
 builder.rs            legacy              legacy
 builder.rs            common_name         - programs for node-raft-over-mqtt 1.2.1 get it from their certificate
 builder.rs            one_session         oneSession

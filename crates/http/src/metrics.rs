@@ -523,7 +523,7 @@ mod tests {
         assert_eq!(page.text, "a{b=\"c\\\"d\\\\e\\nf\",g=\"\"} 1\n");
         for (text, expected) in [
             ("forged or damaged", "forged or damaged"),
-            ("frame version 7, this node reads 1 to 2", "frame version"),
+            ("frame version 7, this node reads 1 to 4", "frame version"),
             ("SecondLeader { term: Term(3) }", "SecondLeader"),
             ("not published: the queue is full", "not published"),
         ] {

@@ -158,9 +158,6 @@ macro_rules! settings_table {
                 default: "off",
                 file: InFile::Optional("homeassistant", "prefix")
             } option home_assistant => |node, prefix| node.home_assistant(prefix);
-            /// For a rolling upgrade or downgrade: the newest frame version to speak, 1 to 4
-            frame_version: u8 { value: "N", default: "4", range: Some(1..=4) }
-                option frame_version => |node, newest| node.frame_version(newest);
         }
         HTTP {
             /// Serves a dashboard, metrics, health and JSON requests over HTTP on this address, such as

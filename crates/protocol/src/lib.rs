@@ -5,8 +5,9 @@
 //!
 //! # Promises
 //!
-//! - Every released format stays readable, so older nodes work beside newer ones. Fields are
-//!   numbered, and unknown ones are skipped. The golden files in `replica/testdata` guard this.
+//! - Nodes of the last release work beside today's, and the stored data of every release stays
+//!   readable. Fields are numbered, and unknown ones are skipped. The golden files in
+//!   `replica/testdata` guard this.
 //! - No input from a peer, a broker or a file causes a panic, and all buffers are bounded.
 //! - With a cluster key, frames that were changed or replayed are rejected.
 //! - The same log entries produce the same state on every node.

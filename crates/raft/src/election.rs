@@ -60,6 +60,8 @@ pub(crate) struct Election {
     held: Option<Held>,
     /// The lowest term in which this node campaigns.
     pub(crate) least_term: Term,
+    /// See [`Raft::set_declines_lead`].
+    pub(crate) declines_lead: bool,
 }
 
 #[derive(Debug)]
@@ -284,8 +286,8 @@ impl Raft {
         let duration = self.campaign_duration();
         self.election.campaign_at = self.now + duration;
         self.following.heard_at = None;
-        if self.sessions.is_empty() {
-            self.state = State::Follower; // No broker is reachable.
+        if !self.can_stand() {
+            self.state = State::Follower;
             return;
         }
         if without_pre_vote {
@@ -293,6 +295,11 @@ impl Raft {
         } else {
             self.campaign_for_pre_votes();
         }
+    }
+
+    /// Whether a broker is reachable, and this node is willing to lead.
+    fn can_stand(&self) -> bool {
+        !self.sessions.is_empty() && !self.election.declines_lead
     }
 
     fn is_storing_own_vote(&self) -> bool {
@@ -355,7 +362,7 @@ impl Raft {
         if !is_from_leader || !in_time || request.last != self.log.last() {
             return;
         }
-        if self.sessions.is_empty() || self.is_witness() || !self.may_campaign() {
+        if !self.can_stand() || self.is_witness() || !self.may_campaign() {
             return;
         }
         self.election.started_at = None;

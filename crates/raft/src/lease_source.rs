@@ -3,8 +3,8 @@
 //! The source is recorded beside each configuration, in log entries and snapshots. It is no field of [`Settings`],
 //! because programs construct that struct, and its encoding is part of the cluster's id and of the state.
 //!
-//! Older nodes drop the field, and infer the source from the lease's length. So leaders still choose only lengths that
-//! those nodes recognise, no checksum covers the field, and safety never depends on it.
+//! The first entry of a log has no source, and neither have entries that older releases stored. There it is inferred from
+//! the lease's length. No checksum covers the field, and safety never depends on it.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -68,7 +68,7 @@ pub struct AgreedSettings {
     /// The settings.
     pub settings: Settings,
     /// The source that the log records. It is `None` in the first entry, and in an entry that an
-    /// older node wrote or forwarded.
+    /// older release stored.
     pub recorded_source: Option<LeaseSource>,
 }
 
@@ -111,7 +111,10 @@ impl Settings {
         Duration::from_millis(millis.max(*FITTED_LEASES_MS.start()).into())
     }
 
-    /// The longest lease up to `most` that older nodes recognise as following from a failover time.
+    /// The longest lease up to `most` whose length shows that it follows from a failover time.
+    ///
+    /// Release 0.6.0 ignores a lease of any other length in a handshake. It also waits only for the rounded length before
+    /// it creates a new cluster, so a longer lease could overlap with that cluster's.
     pub fn failover_lease(most: Duration) -> Duration {
         let most = u32::try_from(most.as_millis()).unwrap_or(u32::MAX);
         let steps = most.saturating_sub(FAILOVER_REMAINDER_MS) / FAILOVER_STEP_MS;

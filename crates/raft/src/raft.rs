@@ -350,6 +350,11 @@ impl Raft {
         self.election.least_term = term;
     }
 
+    /// While this is set, the node does not campaign. It gives up a lead or a candidacy in its next step, and still votes.
+    pub fn set_declines_lead(&mut self, declines: bool) {
+        self.election.declines_lead = declines;
+    }
+
     /// Changes [`Options::heartbeat_interval`], from the next heartbeat on.
     pub fn set_heartbeat_interval(&mut self, interval: Duration) {
         self.options.heartbeat_interval = interval;
@@ -675,6 +680,9 @@ impl Raft {
     }
 
     fn tick(&mut self) {
+        if self.election.declines_lead {
+            self.become_follower();
+        }
         match &self.state {
             State::Leader(_) => self.lead(),
             State::Follower | State::Candidate(_) => self.seek_leader(),

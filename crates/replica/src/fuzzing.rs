@@ -4,7 +4,7 @@
 //! past the checksum and the replay window, to where they are read.
 
 use bytes::Bytes;
-use protocol::channel::frame::{Destination, HEADER, OLDEST, Sealer, VERSION};
+use protocol::channel::frame::{Destination, HEADER, Sealer, VERSION};
 use protocol::channel::keys::{ClusterId, Incarnation, KeyRing};
 use protocol::name::Name;
 use protocol::wire::{Body, Formation, Handshake, from_slice, to_vec};
@@ -102,11 +102,11 @@ impl Member {
     ) -> (String, Bytes) {
         let receiver = to.map(|to| Name::new(to).expect("a name"));
         let destination = receiver.as_ref().map_or(Destination::All, Destination::One);
-        let (version, sealer) = match place {
-            Place::Lobby => (OLDEST, &self.lobby),
-            Place::Formed => (VERSION, &self.formed),
+        let sealer = match place {
+            Place::Lobby => &self.lobby,
+            Place::Formed => &self.formed,
         };
-        let payload = sealer.seal(version, sequence, destination, |out| {
+        let payload = sealer.seal(VERSION, sequence, destination, |out| {
             out.extend_from_slice(body)
         });
         let topic = format!("{}/rpc/{}/{}", self.root, to.unwrap_or("all"), self.name);

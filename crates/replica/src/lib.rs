@@ -35,6 +35,7 @@ mod interface;
 mod lease_policy;
 mod missing_writes;
 mod mode;
+mod old_releases;
 mod pair;
 mod presence;
 mod replica;
@@ -58,7 +59,6 @@ pub use client::{
     Client, ClientEffect, ClientEvent, ClientInput, ClientPlan, is_for_client, is_from_client,
 };
 pub use clock::{SteadyClock, SystemClocks};
-pub use context::misleads_older_builds;
 pub use failover::{Failover, FailoverError};
 pub use formation::Plan;
 pub use formation::evidence::KeysOnDisk;
@@ -109,6 +109,7 @@ pub use protocol::tags::{MAX_TAG_KEY, MAX_TAG_VALUE, MAX_TAGS, TagError, Tags};
 pub use protocol::topic::{
     OtherPrefixError, PrefixError, Topic, TopicLengthError, Topics, check_other_prefix, name_in,
 };
+pub use protocol::wire::command::has_lease_tag;
 pub use protocol::wire::local;
 pub use protocol::wire::{
     Answer, AtStake, Change, ConsumerStatus, Excess, Export, Formation, GatherHint, Gatherings,

@@ -358,6 +358,13 @@ pub enum Trouble {
         /// A node that could do the work.
         waiting: Name,
     },
+    /// A node that is online runs a release before 0.6.0, or is limited to the frames of one.
+    OldRelease {
+        /// That node.
+        other: Name,
+        /// The version of its program.
+        version: String,
+    },
     /// The program has restarted its work after a failure, and the back-off has not passed.
     WorkFailedLately,
     /// A part of the work has failed, and the program has not started it again.
@@ -774,6 +781,12 @@ impl Trouble {
                     "no node is working: this node still leads although its work was cancelled, and {waiting} is waiting"
                 ),
                 "Start the work again or step down, or use `try_lead`, which gives way when it is cancelled",
+            ),
+            Trouble::OldRelease { other, version } => Problem::new(
+                format!("this node does not lead while {other} runs version {version}"),
+                format!(
+                    "Upgrade through 0.6.0: run that release on all nodes first, without --frame-version. Or stop {other}"
+                ),
             ),
             Trouble::WorkFailedLately => Problem::new(
                 "its work has failed lately, so for up to 5 min it leads only if no other node can",

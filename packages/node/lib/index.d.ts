@@ -118,8 +118,6 @@ export interface NodeOptions extends ClusterOptions {
   handOver?: boolean | { hysteresis?: number; hold?: number; tenure?: number };
   /** Keeps so many voters: one that stays silent gives its vote to another node. */
   autopilot?: number;
-  /** For a rolling upgrade or downgrade: the newest frame version to speak. */
-  frameVersion?: number;
   /** Votes, and holds no state. */
   witness?: boolean;
   /** The common name of a fleet of node-raft-over-mqtt 1.2.1 that is to follow this cluster. */

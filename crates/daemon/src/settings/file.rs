@@ -130,6 +130,8 @@ impl File {
         };
         let mut top = DeTable::parse(text).map_err(|error| with_line(Mistake::of(&error, 0)))?;
         let services = top.get_mut().remove(SERVICE);
+        // Files of earlier releases may have this key, which no longer has a meaning.
+        top.get_mut().remove("frame-version");
         let mut file = File {
             doubtful_tags: misplaced(top.get_ref())?,
             ..File::default()

@@ -332,6 +332,11 @@ mod tests {
     }
 
     #[test]
+    fn a_stored_frame_version_is_ignored() {
+        assert_eq!(file("frame-version = 2\ncluster = 'a'").cluster(), "a");
+    }
+
+    #[test]
     fn a_legacy_fleet_has_a_section() {
         let both = file("[legacy]\nprefix = 'Plant 7'").over(file("[legacy]\nprefix = 'b'"));
         assert_eq!(both.legacy_prefix.unwrap(), "Plant 7");

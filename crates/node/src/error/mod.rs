@@ -87,9 +87,6 @@ pub enum Error {
     /// The settings for direct connections are invalid, or their port cannot be opened.
     #[error("{}", in_own_terms(.0))]
     Direct(String),
-    /// The frame version is unsupported, or too old for the data directory.
-    #[error("{}", in_own_terms(.0))]
-    FrameVersion(String),
     /// A required setting is missing.
     #[error("{}", in_own_terms(.0))]
     Missing(&'static str),
@@ -378,7 +375,6 @@ impl Error {
             | Error::Timing(_)
             | Error::Voters(_)
             | Error::Direct(_)
-            | Error::FrameVersion(_)
             | Error::Missing(_)
             | Error::Insecure { .. }
             | Error::Untrusted { .. }
@@ -477,7 +473,6 @@ impl Error {
             replica::StartError::Prefix(error) => Error::Prefix(error),
             replica::StartError::Formation(error) => Error::Formation(error),
             replica::StartError::Witness => Error::Voters(error.to_string()),
-            replica::StartError::FrameVersion(_) => Error::FrameVersion(error.to_string()),
             replica::StartError::Unfinished => Error::Unfinished(
                 "the data directory holds a state and no cluster that it belongs to: a restore into \
                  it did not finish; empty it and restore again",

@@ -31,9 +31,6 @@ pub(super) fn lease_changed(lease: Duration, reason: &LeaseReason) -> String {
         }
         LeaseReason::Stall(None) => format!(": the link has stalled lately. {effect}"),
         LeaseReason::Steady => ": the link has not stalled lately".to_owned(),
-        LeaseReason::OlderRelease(node) => format!(
-            ": {node} runs an older release, which would not wait out a longer one. Upgrade it"
-        ),
     };
     format!("changing the lease to {lease:?}{why}")
 }

@@ -74,7 +74,6 @@ pub struct NodeBuilder {
     pub(crate) follows_clear_changes: bool,
     pub(crate) stall_timeout: Option<Duration>,
     pub(crate) autopilot: Option<Autopilot>,
-    pub(crate) frame_version: u8,
     pub(crate) witness: bool,
     pub(crate) legacy: Option<String>,
     pub(crate) extensions: Vec<Box<dyn ExtensionSettings>>,
@@ -224,7 +223,6 @@ impl RaftNode {
             follows_clear_changes: false,
             stall_timeout: Some(STALL_TIMEOUT),
             autopilot: None,
-            frame_version: replica::VERSION,
             witness: false,
             legacy: None,
             extensions: Vec::new(),
@@ -509,14 +507,6 @@ impl NodeBuilder {
     /// [`messaging`](crate::messaging).
     pub fn one_session(mut self) -> NodeBuilder {
         self.one_session = true;
-        self
-    }
-
-    /// Limits the protocol version, from 1 to 4, for a rolling upgrade or downgrade. The default is 4.
-    ///
-    /// While a node with version 1 is online, the cluster can neither change its members nor transfer leadership.
-    pub fn frame_version(mut self, newest: u8) -> NodeBuilder {
-        self.frame_version = newest;
         self
     }
 

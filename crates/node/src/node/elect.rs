@@ -125,10 +125,6 @@ impl NodeBuilder {
         if self.fence.is_some() || self.take_over_after.is_some() {
             return refused("with `replicas`, a minority never continues: leave --fence and --take-over-after out".to_owned());
         }
-        if self.frame_version < 3 {
-            let why = "`replicas` needs frame version 3: finish the upgrade, and leave --frame-version out";
-            return Err(Error::FrameVersion(why.to_owned()));
-        }
         match u8::try_from(count) {
             Ok(count @ 1..=MAX_REPLICAS) => Ok(Some(count)),
             _ => refused(format!(

@@ -256,13 +256,6 @@ impl NodeBuilder {
             checked.direct = Setting::for_local_clients(mqtt, &checked.ring);
         }
         self.check_without_broker()?;
-        let newest = self.frame_version;
-        if !(1..=replica::VERSION).contains(&newest) {
-            return Err(Error::FrameVersion(format!(
-                "this build speaks the frame versions 1 to {}, not {newest}",
-                replica::VERSION
-            )));
-        }
         // A cluster that is there already works on its broker, whatever its names, and has its voters.
         let Names { id, voters, .. } = &checked.names;
         let forms = self.auto || self.expect_voters.is_some() || !voters.is_empty();
@@ -372,7 +365,6 @@ impl NodeBuilder {
             hand_over: self.hand_over,
             follows_clear_changes: self.follows_clear_changes,
             autopilot: self.autopilot,
-            frame_version: self.frame_version,
             witness: self.witness,
             brokers: self.broker_urls(),
             has_broker: !self.broker_urls().is_empty(),
@@ -744,13 +736,7 @@ impl NodeBuilder {
             }
             (None, Some(_)) => Tiebreaker::Fence,
         };
-        match self.frame_version < 3 {
-            true => Err(Error::FrameVersion(format!(
-                "{} needs frame version 3: finish the upgrade, and leave --frame-version out",
-                tiebreaker.flag()
-            ))),
-            false => Ok(Some(tiebreaker)),
-        }
+        Ok(Some(tiebreaker))
     }
 
     fn checked_ring(&self) -> Result<KeyRing> {

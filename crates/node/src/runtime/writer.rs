@@ -186,7 +186,7 @@ impl Disk {
     }
 
     fn persist(&mut self, writes: &[Persist]) -> Result<PersistSeq, WriteError> {
-        if (writes.iter()).any(|write| replica::misleads_older_builds(&write.entries)) {
+        if (writes.iter()).any(|write| replica::has_lease_tag(&write.entries)) {
             self.store.bar_older_programs()?;
         }
         self.store.write_only(writes)

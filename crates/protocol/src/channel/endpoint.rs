@@ -16,35 +16,19 @@ use std::collections::BTreeMap;
 
 use raft::NodeKey;
 
-use crate::channel::frame::{Destination, OLDEST, Sealer, USUAL, VERSION};
+use crate::channel::frame::{Destination, Sealer, VERSION};
 use crate::channel::keys::{ClusterId, Incarnation, KeyRing, Nonces};
 use crate::channel::link::Session;
-use crate::channel::parts::{self, ANY_PACKET, Assembly, LEAST_PACKET};
+use crate::channel::parts::{ANY_PACKET, Assembly, LEAST_PACKET};
 use crate::channel::peers::Peers;
 use crate::channel::speaker::Speaker;
 use crate::name::Name;
 use crate::topic::{Topic, Topics};
-use crate::wire::{Body, Formation, Neighbour, to_vec};
+use crate::wire::{Formation, Neighbour};
 use send::Gathered;
 
 pub use receive::Incoming;
 pub use send::Publish;
-
-/// A body that does not reach its receiver: it is larger than one packet, and the receiver knows no
-/// parts.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error(
-    "larger than this broker takes: {size} bytes, and it takes {max} in one packet. Raise its limit \
-     (Mosquitto: max_packet_size) or upgrade {receiver}, which takes larger ones in parts then"
-)]
-pub struct TooLarge {
-    /// The body's size, in bytes.
-    pub size: usize,
-    /// The limit, in bytes.
-    pub max: usize,
-    /// The node that cannot reassemble parts.
-    pub receiver: Name,
-}
 
 /// Where a node listens for direct connections, as an admitted process has said.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -77,8 +61,8 @@ pub struct Endpoint {
     pub nonces: Nonces,
     /// The other processes, with their replay windows.
     pub peers: Peers,
-    /// The newest frame version that this process speaks.
-    newest: u8,
+    /// The newest frame version that this process says it reads. Only tests lower it, to imitate another release.
+    pub speaks: u8,
     /// The lease that follows from this node's failover time.
     lease_ms: Option<u32>,
     /// The number of this node's tiebreaker.
@@ -88,8 +72,6 @@ pub struct Endpoint {
     /// The direct paths to announce in a handshake.
     pub neighbours: Option<Vec<Neighbour>>,
     announced: Vec<Announced>,
-    /// The frame version that all receivers of broadcasts read.
-    broadcast_version: u8,
     broadcast_topic: String,
     /// The largest packet that all brokers take which this process uses.
     takes: usize,
@@ -148,8 +130,7 @@ impl Endpoint {
             retired: KeyRing::default(),
             nonces,
             peers: Peers::default(),
-            newest: VERSION,
-            broadcast_version: OLDEST,
+            speaks: VERSION,
             takes: ANY_PACKET,
             all_take: ANY_PACKET,
             heard_takes: false,
@@ -206,30 +187,6 @@ impl Endpoint {
         Endpoint { lease_ms, ..self }
     }
 
-    /// Speaks no newer frame version than this one.
-    pub fn speaking(self, newest: u8) -> Endpoint {
-        let newest = newest.clamp(OLDEST, VERSION);
-        Endpoint { newest, ..self }
-    }
-
-    /// The newest frame version that this process speaks.
-    pub fn speaks(&self) -> u8 {
-        self.newest
-    }
-
-    /// From now on broadcasts go in this version, where they can and we speak it.
-    pub fn set_broadcast_version(&mut self, version: u8) {
-        self.broadcast_version = version.min(self.newest).min(USUAL);
-    }
-
-    /// Whether the process that was last admitted as `to`, or this one, is too old for this.
-    /// False for an unknown peer.
-    pub fn is_too_old(&self, to: &Name, body: &Body) -> bool {
-        let needed = body.version();
-        let speaks = self.peers.speaks_as(to);
-        needed > self.newest || speaks.is_some_and(|speaks| needed > speaks)
-    }
-
     /// The brokers that this process uses take packets of so many bytes.
     pub fn set_takes(&mut self, bytes: usize) {
         self.takes = bytes.clamp(LEAST_PACKET as usize, ANY_PACKET);
@@ -238,11 +195,6 @@ impl Endpoint {
     /// The largest packet that they take.
     pub fn takes(&self) -> usize {
         self.takes
-    }
-
-    /// The largest packet of a broadcast.
-    pub fn packet_to_all(&self) -> usize {
-        self.packet_to(Destination::All).0
     }
 
     /// Packets of so many bytes reach all receivers of broadcasts.
@@ -255,39 +207,13 @@ impl Endpoint {
         std::mem::take(&mut self.heard_takes)
     }
 
-    /// The largest packet to this receiver, and whether it takes larger bodies in parts; `None`: it is not
-    /// known.
-    fn packet_to(&self, to: Destination<'_>) -> (usize, Option<bool>) {
-        let knows_parts = self.newest > OLDEST;
-        match to {
-            // A peer that knows no parts misses the body either way: it does not get a larger packet.
-            Destination::All => (self.takes.min(self.all_take), Some(knows_parts)),
-            Destination::One(name) => match self.peers.takes_as(name) {
-                Some(takes) => {
-                    let theirs = takes.map_or(ANY_PACKET, |bytes| bytes as usize);
-                    (self.takes.min(theirs), Some(knows_parts && takes.is_some()))
-                }
-                None => (self.takes, None),
-            },
-        }
-    }
-
-    /// Whether `body` reaches the process called `to`, as far as is known.
-    pub fn reaches(&self, to: &Name, body: &Body) -> Result<(), TooLarge> {
-        let (packet, parts) = self.packet_to(Destination::One(to));
-        if packet >= ANY_PACKET || parts != Some(false) {
-            return Ok(());
-        }
-        let topic = parts::topic_length(&self.topics.unicast(to, &self.name));
-        let size = to_vec(body).len();
-        match size > parts::body_room(packet, topic) {
-            true => Err(TooLarge {
-                size,
-                max: packet,
-                receiver: to.clone(),
-            }),
-            false => Ok(()),
-        }
+    /// The largest packet to this receiver, or `None` if it has not been admitted.
+    fn packet_to(&self, to: Destination<'_>) -> Option<usize> {
+        let theirs = match to {
+            Destination::All => self.all_take,
+            Destination::One(name) => self.peers.takes_as(name)? as usize,
+        };
+        Some(self.takes.min(theirs))
     }
 
     /// From now on this endpoint is of the cluster that `formation` formed.

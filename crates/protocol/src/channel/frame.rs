@@ -21,17 +21,15 @@ use crate::channel::keys::{
 };
 use crate::name::{ALL, MAX_NAME, Name};
 
-/// The newest frame version that this build speaks. It reads and writes every older one too.
+/// The newest frame version that this build reads. It has lease tags, which 0.6.0 cannot apply.
 ///
-/// The versions have one header and one seal. What they differ in is what a body may say, which
-/// `Body::version` in `wire` tells: a process must not be told in a version that it reads what
-/// it would not understand.
+/// All versions have the same header and seal. [`Body::version`](crate::wire::Body::version) says which one a frame gets.
 pub const VERSION: u8 = 4;
 
-/// The version that frames have where both sides speak it. A newer one is used only for a body that needs it.
-pub const USUAL: u8 = 2;
+/// The version of most frames, and the newest that 0.6.0 reads.
+pub const USUAL: u8 = 3;
 
-/// The oldest frame version, which every build reads.
+/// The oldest frame version, which every release reads. Release 0.6.0 gives most of its frames version 1 or 2.
 pub const OLDEST: u8 = 1;
 
 /// The largest frame that is read or written, in bytes: AWS IoT's payload limit.
@@ -71,9 +69,9 @@ pub enum FrameError {
     Oversize,
     /// Written by a newer build, or no frame at all.
     #[error(
-        "frame version {0}, this node reads {OLDEST} to {1}: upgrade it, or something else publishes here"
+        "frame version {0}, this node reads {OLDEST} to {VERSION}: upgrade it, or something else publishes here"
     )]
-    Version(u8, u8),
+    Version(u8),
     /// Another cluster's.
     #[error("of another cluster")]
     ForeignCluster,
@@ -97,15 +95,14 @@ impl Header {
         bytes
     }
 
-    /// Reads the header of a payload that may hold anything. `newest`: the newest frame version
-    /// that is read.
-    pub fn parse(payload: &[u8], newest: u8) -> Result<Header, FrameError> {
+    /// Reads the header of a payload that may hold anything.
+    pub fn parse(payload: &[u8]) -> Result<Header, FrameError> {
         if payload.len() > MAX_FRAME {
             return Err(FrameError::Oversize);
         }
         let version = *payload.first().ok_or(FrameError::Truncated)?;
-        if !(OLDEST..=newest).contains(&version) {
-            return Err(FrameError::Version(version, newest));
+        if !(OLDEST..=VERSION).contains(&version) {
+            return Err(FrameError::Version(version));
         }
         let header: &[u8; HEADER] = payload.first_chunk().ok_or(FrameError::Truncated)?;
         let field = |from: usize| header[from..from + 16].try_into().expect("16 bytes");

@@ -26,7 +26,6 @@ use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
-use litemap::LiteMap;
 use raft::{NodeKey, Time};
 
 use crate::channel::frame::{Destination, FrameError, Header, Opener};
@@ -87,8 +86,6 @@ pub struct Peers {
     peers: BTreeMap<NodeKey, Peer>,
     /// The node that was last admitted under a name.
     by_name: BTreeMap<Name, NodeKey>,
-    /// How many admitted processes speak which frame version at most.
-    spoken: LiteMap<u8, usize>,
     /// The size of all frames that are kept.
     kept_bytes: usize,
     /// When silent processes are looked for next.
@@ -113,13 +110,10 @@ struct Process {
     incarnation: Incarnation,
     /// The newest frame version that it speaks, as it said when it was admitted.
     speaks: u8,
-    /// The largest packet that reaches it; `None`: it knows no parts.
-    takes: Option<u32>,
-    /// It takes several bodies in one frame.
-    several: bool,
+    /// The largest packet that reaches it.
+    takes: u32,
     /// The lease that follows from its failover time.
     lease_ms: Option<u32>,
-    knows_long_lease: bool,
     tiebreaker: Option<u8>,
     /// What it was told last of the packets that reach us, and how many frames ago.
     told: (u32, u32),
@@ -147,13 +141,10 @@ pub(crate) struct Echo {
     pub(crate) echo: u64,
     /// The newest frame version that it speaks.
     pub(crate) speaks: u8,
-    /// The largest packet that reaches it, if it says so.
-    pub(crate) takes: Option<u32>,
-    /// It takes several bodies in one frame.
-    pub(crate) several: bool,
+    /// The largest packet that reaches it.
+    pub(crate) takes: u32,
     /// The lease that follows from its failover time.
     pub(crate) lease_ms: Option<u32>,
-    pub(crate) knows_long_lease: bool,
     /// The number of its tiebreaker.
     pub(crate) tiebreaker: Option<u8>,
     /// The largest that reaches us, as we said to it.
@@ -242,9 +233,6 @@ impl Peers {
         };
         self.kept_bytes -= peer.kept_bytes();
         forget(&mut self.by_name, &peer.name, key);
-        if let Some(process) = &peer.admitted {
-            count_out(&mut self.spoken, process.speaks);
-        }
     }
 
     /// Forgets processes that have left or were never admitted, and keeps less of silent ones. True if an
@@ -315,9 +303,7 @@ impl Peers {
             echo,
             speaks,
             takes,
-            several,
             lease_ms,
-            knows_long_lease,
             tiebreaker,
             told,
         } = echo;
@@ -348,10 +334,8 @@ impl Peers {
         let process = Process {
             incarnation,
             speaks,
-            takes: takes.map(|bytes| bytes.max(LEAST_PACKET)),
-            several,
+            takes: takes.max(LEAST_PACKET),
             lease_ms,
-            knows_long_lease,
             tiebreaker,
             told: (told, 0),
             is_leaving: false,
@@ -361,9 +345,7 @@ impl Peers {
         forget(&mut self.by_name, &peer.name, key);
         peer.name = from.clone();
         self.by_name.insert(from.clone(), key);
-        *self.spoken.entry(speaks).or_default() += 1;
         if let Some(ended) = peer.admitted.replace(process) {
-            count_out(&mut self.spoken, ended.speaks);
             peer.end(ended.incarnation);
         }
         kept.into()
@@ -421,38 +403,25 @@ impl Peers {
         Some(process.speaks)
     }
 
-    /// The same for a name; of several that share it, for the one admitted last.
-    pub fn speaks_as(&self, name: &Name) -> Option<u8> {
-        self.speaks(*self.by_name.get(name)?)
+    /// Whether a process with this name is admitted.
+    pub fn has_admitted(&self, name: &Name) -> bool {
+        self.by_name.contains_key(name)
     }
 
-    /// The largest packet that reaches the admitted process of `key`; nothing inside where it knows no
-    /// parts.
-    pub fn takes(&self, key: NodeKey) -> Option<Option<u32>> {
+    /// The largest packet that reaches the admitted process of `key`.
+    pub fn takes(&self, key: NodeKey) -> Option<u32> {
         let process = self.peers.get(&key)?.admitted.as_ref()?;
         Some(process.takes)
     }
 
-    /// The same for a name.
-    pub(crate) fn takes_as(&self, name: &Name) -> Option<Option<u32>> {
+    /// The same for the process that was last admitted under this name.
+    pub(crate) fn takes_as(&self, name: &Name) -> Option<u32> {
         self.takes(*self.by_name.get(name)?)
-    }
-
-    /// Whether the process last admitted as `name` takes several bodies in one frame.
-    pub(crate) fn takes_several(&self, name: &Name) -> bool {
-        let peer = self.by_name.get(name).and_then(|key| self.peers.get(key));
-        let process = peer.and_then(|peer| peer.admitted.as_ref());
-        process.is_some_and(|process| process.several)
     }
 
     /// The lease that the admitted process of `key` asks for; nothing inside where it has no failover time.
     pub fn lease_ms(&self, key: NodeKey) -> Option<Option<u32>> {
         Some(self.peers.get(&key)?.admitted.as_ref()?.lease_ms)
-    }
-
-    /// Whether the admitted process of `key` waits out a long lease before it leads a new cluster.
-    pub fn knows_long_lease(&self, key: NodeKey) -> Option<bool> {
-        Some(self.peers.get(&key)?.admitted.as_ref()?.knows_long_lease)
     }
 
     /// The number of the tiebreaker that the admitted process of `key` has; nothing inside where it has none.
@@ -464,7 +433,7 @@ impl Peers {
     pub(crate) fn on_takes(&mut self, key: NodeKey, takes: u32) {
         let peer = self.peers.get_mut(&key);
         if let Some(process) = peer.and_then(|peer| peer.admitted.as_mut()) {
-            process.takes = Some(takes.max(LEAST_PACKET));
+            process.takes = takes.max(LEAST_PACKET);
         }
     }
 
@@ -479,17 +448,12 @@ impl Peers {
             return false;
         };
         let (told, ago) = process.told;
-        let tell = process.takes.is_some() && (told != takes || is_least && ago >= TELL_AGAIN);
+        let tell = told != takes || is_least && ago >= TELL_AGAIN;
         process.told = match tell {
             true => (takes, 0),
             false => (told, ago.saturating_add(1)),
         };
         tell
-    }
-
-    /// The newest frame version that all admitted processes speak; `None` where there are none.
-    pub fn all_speak(&self) -> Option<u8> {
-        self.spoken.keys().next().copied()
     }
 
     /// How many processes are known, and the bytes kept of them.
@@ -514,15 +478,6 @@ impl Peers {
 fn forget(by_name: &mut BTreeMap<Name, NodeKey>, name: &Name, key: NodeKey) {
     if by_name.get(name) == Some(&key) {
         by_name.remove(name);
-    }
-}
-
-fn count_out(spoken: &mut LiteMap<u8, usize>, speaks: u8) {
-    if let Some(count) = spoken.get_mut(&speaks) {
-        *count -= 1;
-        if *count == 0 {
-            spoken.remove(&speaks);
-        }
     }
 }
 

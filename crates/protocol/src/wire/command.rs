@@ -2,15 +2,12 @@
 
 use bytes::Bytes;
 use minicbor::{Decode, Encode};
-use raft::{ClientId, Command, Index, RequestNumber};
+use raft::{ClientId, Command, Entry, Index, Payload, RequestNumber};
 
 use crate::wire::{Write, append_to, from_slice};
 
 /// Room for the encoding of a put beside its key and value.
 const PUT_OVERHEAD: usize = 64;
-
-/// The frame version that has [`tagged_command`]. An older build would skip the tag, and grant another lease id.
-pub const LEASE_TAG_VERSION: u8 = 4;
 
 /// The data of a command in the log.
 #[derive(Debug, Encode, Decode)]
@@ -102,34 +99,14 @@ pub fn own_command(number: RequestNumber, write: Write) -> Command {
 /// The client of the leader's own commands.
 pub const OWN: ClientId = ClientId(0);
 
-/// The lowest frame version in which a command may be said: an older build would apply it to nothing,
-/// and have another state from then on. It looks at the least that tells.
-pub(crate) fn command_version(command: &Command) -> u8 {
-    if command.client == OWN {
-        return LoggedWrite::read(&command.data).map_or(2, |logged| logged.write.version().max(2));
-    }
-    if has_lease_tag(&command.data) {
-        return LEASE_TAG_VERSION;
-    }
-    older(&command.data).map_or(2, |older| if older { 1 } else { 2 })
-}
-
-/// The tag is the fourth field, and absent fields at the end are not encoded.
-fn has_lease_tag(data: &[u8]) -> bool {
-    matches!(minicbor::Decoder::new(data).array(), Ok(Some(4..)))
-}
-
-/// Whether a logged write is one that every build applies alike.
-fn older(data: &[u8]) -> Result<bool, minicbor::decode::Error> {
-    let mut decoder = minicbor::Decoder::new(data);
-    if decoder.array()? != Some(2) {
-        return Ok(false); // It says when its session began.
-    }
-    decoder.skip()?;
-    let fields = decoder.array()?;
-    Ok(match decoder.u32()? {
-        0 => fields == Some(3), // A put without a lease.
-        1 | 2 => true,
+/// Whether any of these entries grants a lease with a tag. Release 0.6.0 would skip the tag and grant another id, so it
+/// must neither receive such an entry nor read it from a disk.
+pub fn has_lease_tag(entries: &[Entry]) -> bool {
+    entries.iter().any(|entry| match &entry.payload {
+        // The tag is the fourth field, and absent fields at the end are not encoded.
+        Payload::Command(command) => {
+            matches!(minicbor::Decoder::new(&command.data).array(), Ok(Some(4..)))
+        }
         _ => false,
     })
 }

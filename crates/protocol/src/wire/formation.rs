@@ -41,7 +41,7 @@ pub struct Hello {
     /// How the cluster stands that it is of.
     #[n(8)]
     pub standing: Option<Standing>,
-    /// How the sender stands in consensus. Older builds, clients and nodes without a cluster send none.
+    /// How the sender stands in consensus. Clients and nodes without a cluster send none.
     #[n(9)]
     pub report: Option<Box<Report>>,
     /// From an empty node: the nodes that store keys according to the broker, which may have forgotten that since.
@@ -223,16 +223,7 @@ pub enum Holds {
     Formed(#[n(0)] Formation),
 }
 
-impl Holds {
-    pub(super) fn has_witnesses(&self) -> bool {
-        match self {
-            Holds::Nothing => false,
-            Holds::Accepted(formation) | Holds::Formed(formation) => {
-                !formation.witnesses.is_empty()
-            }
-        }
-    }
-}
+impl Holds {}
 
 /// How the cluster was formed: log entry 1, the same on every node, and by its digest part of every
 /// frame's cluster id.

@@ -4,8 +4,7 @@
 //! subject. `docs/internals/wire.md` describes the protocol.
 //!
 //! Messages are encoded as CBOR with numbered fields and variants. To stay compatible with released
-//! nodes, only ever add fields and variants. `version.rs` gives the oldest frame version that
-//! supports each message.
+//! nodes, only ever add fields and variants.
 
 mod backing;
 mod cbor;
@@ -20,13 +19,14 @@ mod request;
 mod request_error;
 mod snapshot;
 mod status;
-mod version;
 mod watch;
 
 use bytes::Bytes;
 use minicbor::{Decode, Encode};
 use raft::NodeKey;
+use raft::message::{Body as RaftBody, Fetched};
 
+use crate::channel::frame::{OLDEST, USUAL, VERSION};
 use crate::name::Name;
 
 pub use backing::{BackingPoll, BackingReply};
@@ -51,7 +51,6 @@ pub use status::{
     AtStake, ConsumerStatus, NodeFacts, NodeReport, NodeStatus, Path, Paths, Problem, Prospects,
 };
 pub use status::{RollAnswer, RollCall};
-pub use version::{payload_version, snapshot_version};
 pub use watch::{WatchReply, WatchRequest};
 
 /// The body of a frame.
@@ -150,6 +149,26 @@ pub enum Body {
     BackingRelease(#[n(0)] raft::Time),
 }
 
+impl Body {
+    /// The version of the frame that carries this body.
+    pub fn version(&self) -> u8 {
+        let entries = match self {
+            // Every release must answer these, so that a node can tell that its peer is too old.
+            Body::Handshake(_) | Body::StatusRequest => return OLDEST,
+            Body::Consensus(message, _) => match &message.body {
+                RaftBody::Append(append) => &append.entries,
+                RaftBody::Fetched(Fetched::Entries(fetched)) => &fetched.entries,
+                _ => return USUAL,
+            },
+            _ => return USUAL,
+        };
+        match command::has_lease_tag(entries) {
+            true => VERSION,
+            false => USUAL,
+        }
+    }
+}
+
 /// Challenges the receiver and answers its challenge, either or both.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
 pub struct Handshake {
@@ -159,17 +178,16 @@ pub struct Handshake {
     /// The number that the receiver sent.
     #[n(1)]
     pub echo: Option<u64>,
-    /// The newest frame version that the sender speaks; `None`: 1.
+    /// The newest frame version that the sender reads. `None` means 1.
     #[n(2)]
     pub speaks: Option<u8>,
-    /// The largest packet that reaches the sender, in bytes; what is larger it takes in parts. `None`:
-    /// it knows no parts.
+    /// The largest packet that reaches the sender, in bytes. Larger bodies are sent in parts.
     #[n(3)]
     pub takes: Option<u32>,
     /// The sender, a client, ends: it may be forgotten.
     #[cbor(n(4), with = "raft::codec::unless_default", has_nil)]
     pub leaving: bool,
-    /// The sender takes several bodies in one frame.
+    /// Always set in an echo. Without it, 0.6.0 sends each body in a frame of its own.
     #[cbor(n(5), with = "raft::codec::unless_default", has_nil)]
     pub several: bool,
     /// The lease that follows from the sender's failover time, if it has one.
@@ -185,7 +203,7 @@ pub struct Handshake {
     /// Nodes that the sender has direct paths to, while no broker lets the receiver hear them itself.
     #[n(9)]
     pub neighbours: Option<Vec<Neighbour>>,
-    /// The sender waits out [`raft::Settings::LONG_LEASE`] before it leads a new cluster.
+    /// Always set in an echo. Without it, 0.6.0 does not use [`raft::Settings::LONG_LEASE`].
     #[cbor(n(10), with = "raft::codec::unless_default", has_nil)]
     pub knows_long_lease: bool,
 }

@@ -78,21 +78,6 @@ impl Operation {
     pub fn has_large_answer(&self) -> bool {
         matches!(self, Operation::Get(_) | Operation::Range(_))
     }
-
-    /// The lowest frame version that has this operation.
-    pub(crate) fn version(&self) -> u8 {
-        match self {
-            Operation::Write(write) => write.version(),
-            Operation::Get(_) => 1,
-            Operation::Change(..)
-            | Operation::Transfer(_)
-            | Operation::Members
-            | Operation::Range(_)
-            | Operation::KeepAlive(_)
-            | Operation::Lease(_)
-            | Operation::Leases(_) => 2,
-        }
-    }
 }
 
 /// A change of the replicated state.
@@ -319,30 +304,6 @@ impl Answer {
             | Answer::TooLarge(_)
             | Answer::NotYet(_)
             | Answer::Refused(_) => true,
-        }
-    }
-
-    /// The lowest frame version that has this answer.
-    pub(crate) fn version(&self) -> u8 {
-        match self {
-            Answer::Written(_)
-            | Answer::Read(_)
-            | Answer::NotLeader(_)
-            | Answer::Busy
-            | Answer::TooLarge(_)
-            | Answer::SessionExpired => 1,
-            Answer::SessionForgotten(_)
-            | Answer::Transacted(_)
-            | Answer::Granted(_)
-            | Answer::NoSuchLease
-            | Answer::Full(_)
-            | Answer::Range(_)
-            | Answer::Lease(_)
-            | Answer::Leases(_)
-            | Answer::Members(..)
-            | Answer::NotYet(_)
-            | Answer::Refused(_)
-            | Answer::Transferred(_) => 2,
         }
     }
 }

@@ -62,8 +62,7 @@ pub struct NodeStatus {
     /// A description of a problem that needs an operator, if there is one.
     #[n(15)]
     pub trouble: Option<String>,
-    /// The ids of the cluster keys that it accepts, beginning with the one that it encrypts with. Empty without a key,
-    /// and for older versions.
+    /// The ids of the cluster keys that it accepts, beginning with the one that it encrypts with. `None` without a key.
     #[n(20)]
     pub keys: Option<Vec<u8>>,
 }
@@ -74,7 +73,7 @@ impl NodeStatus {
         Incarnation(self.incarnation)
     }
 
-    /// Returns the metric, if it is set. Nodes of the first release do not distinguish 0 from unset.
+    /// Returns the metric, if it is set.
     pub fn metric_if_set(&self) -> Option<f64> {
         let metric = Metric::received(self.metric).ok()?;
         metric.is_set().then(|| metric.value())
@@ -90,7 +89,7 @@ pub struct NodeFacts {
     pub pair: Option<PairStatus>,
     /// The nodes that it has direct connections with; `None` without `--direct`.
     pub direct_peers: Option<Vec<String>>,
-    /// `None` from an earlier release.
+    /// Its problems and its place in the site. Every supported release sends this.
     pub report: Option<NodeReport>,
 }
 

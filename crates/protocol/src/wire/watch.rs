@@ -19,8 +19,7 @@ pub struct WatchRequest {
     /// How long to wait for changes, in milliseconds; 0: no longer.
     #[n(3)]
     pub hold_ms: u32,
-    /// Piece after piece is welcome, so many bytes ahead of what was confirmed. `None`: one piece, and then
-    /// another question.
+    /// How many bytes the node may send beyond the last acknowledgement. `None` means 0.
     #[n(4)]
     pub room: Option<u32>,
     /// All before `from` has arrived, and what was sent since then may be on its way: no question.
@@ -40,7 +39,7 @@ pub struct WatchReply {
     /// What there is.
     #[n(2)]
     pub watched: Watched,
-    /// What follows comes without another question.
+    /// Always set. Without it, a client of 0.6.0 repeats its request after each reply.
     #[cbor(n(3), with = "raft::codec::unless_default", has_nil)]
     pub pushes: bool,
 }

@@ -26,11 +26,11 @@ use protocol::state::{Cursor, KeyRange, Watched};
 use protocol::topic::{Topic, Topics};
 use protocol::wire::{
     Answer, Body, Chunk, ChunkRequest, Hello, Holds, NodeFacts, NodeStatus, Operation, Reading,
-    Reply, Request, RequestError, Save, SaveRequest, Stale, StaleRead, TakeOver, name,
+    RequestError, Save, SaveRequest, Stale, StaleRead, TakeOver, name,
 };
 use raft::{ClientId, Index, Term, Time};
 
-use crate::client::requests::{Requests, Token, older_leader};
+use crate::client::requests::{Requests, Token};
 use crate::client::watches::ClientWatches;
 
 /// How soon a client asks all nodes again; doubled while the answers name no leader.
@@ -643,30 +643,11 @@ impl Client {
             .iter()
             .any(|request| self.requests.was_sent_before(request.number));
         for request in due {
-            self.send_request(&leader, request);
+            self.endpoint.send(&leader, &Body::Request(request));
         }
         if resent || unheard {
             // No answer: another node may lead by now.
             self.asks_status = true;
-        }
-    }
-
-    fn send_request(&mut self, leader: &Name, request: Request) {
-        let (client, number) = (request.client, request.number);
-        let request = Body::Request(request);
-        if let Err(too_large) = self.endpoint.reaches(leader, &request) {
-            if let Some((token, error)) = self.requests.refuse(number, &too_large) {
-                let result = Err(error);
-                self.effects.push(ClientEffect::Done { token, result });
-            }
-            return;
-        }
-        if !self.endpoint.is_too_old(leader, &request) {
-            return self.endpoint.send(leader, &request);
-        }
-        let reply = Reply::new(client, number, Answer::NotYet(older_leader(leader)));
-        if let Some((token, result)) = self.requests.on_reply(reply, self.now) {
-            self.effects.push(ClientEffect::Done { token, result });
         }
     }
 

@@ -9,7 +9,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
-use protocol::channel::endpoint::TooLarge;
 use protocol::name::Name;
 use protocol::state::sessions::{MAX_ANSWERS, MAX_SESSION_BYTES, largest_answer};
 use protocol::state::{LeaseId, RESERVED};
@@ -38,11 +37,6 @@ const NOT_YET: Duration = Duration::from_millis(100);
 
 /// How many requests may be under way, [`MAX_ANSWERS`] writes among them.
 const MAX_PENDING: usize = 4 * MAX_ANSWERS;
-
-/// Why a leader is not asked for what it would not understand.
-pub(crate) fn older_leader(leader: &Name) -> String {
-    format!("{leader} leads and runs an older build: upgrade it first")
-}
 
 /// The caller's own mark on a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -450,16 +444,6 @@ impl Requests {
             self.known = true;
         }
         Some((pending.token, result))
-    }
-
-    /// A request that never reaches the leader is not sent.
-    pub(crate) fn refuse(
-        &mut self,
-        number: RequestNumber,
-        too_large: &TooLarge,
-    ) -> Option<(Token, RequestError)> {
-        let pending = self.pending.remove(&number)?;
-        Some((pending.token, RequestError::Refused(too_large.to_string())))
     }
 
     /// The cluster has forgotten our session. What was sent under it more than once stays unknown;

@@ -9,7 +9,7 @@
 //! ```
 //!
 //! A piece that does not go on where the last one ended shows that one was lost: the client asks again from
-//! there. A node of an older build answers each question once, and is asked again after each piece.
+//! there.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -71,8 +71,8 @@ struct Followed {
     asks_anew: bool,
     /// How often it was asked since the last answer.
     times: u32,
-    /// The node that is asked sends piece after piece.
-    pushes: bool,
+    /// The node has answered, and keeps sending until it is told to stop.
+    is_accepted: bool,
     /// What arrived since the node was last told how far we are.
     unconfirmed: Unconfirmed,
     /// The node has had no answer since then.
@@ -119,7 +119,7 @@ impl ClientWatches {
             let had_room = followed.feed.room() > WINDOW / 2;
             let answer = followed.feed.ask(token, from);
             // The node may have stopped for want of room.
-            if followed.pushes && !had_room && followed.feed.room() > WINDOW / 2 {
+            if followed.is_accepted && !had_room && followed.feed.room() > WINDOW / 2 {
                 followed.unconfirmed.due_at = Some(now);
             }
             return answer;
@@ -178,7 +178,7 @@ impl ClientWatches {
         ended
     }
 
-    /// What to say now; whether the node that is asked seems not to be there.
+    /// Returns the requests and acknowledgements that are due, and whether any of them repeats an unanswered request.
     pub(crate) fn due(&mut self, now: Time) -> (Vec<WatchRequest>, bool) {
         let is_idle = |f: &Followed| !f.feed.has_callers() && f.idle_at() <= now;
         let idle = self.followed.iter().filter(|(_, f)| is_idle(f));
@@ -209,10 +209,7 @@ impl ClientWatches {
     /// Takes what a node says; what the callers are to be told.
     pub(crate) fn on_reply(&mut self, reply: WatchReply, now: Time) -> Vec<(Token, Watched)> {
         let WatchReply {
-            id,
-            from,
-            watched,
-            pushes,
+            id, from, watched, ..
         } = reply;
         let Some(followed) = self.followed.get_mut(&id) else {
             return Vec::new();
@@ -228,21 +225,15 @@ impl ClientWatches {
                     followed.ask_soon(now);
                     return Vec::new();
                 }
-                // An older node repeats its answer until the next question has come.
-                if arrival == Arrival::Known && !is_quiet && !pushes {
-                    return Vec::new();
-                }
-                followed.heard(pushes, now);
+                followed.heard(now);
                 if is_quiet {
                     followed.ask_at = now + renewal(passed);
                 }
                 // A node goes on only while it hears of us: what it says unasked is confirmed.
                 let is_confirmed = !is_quiet || is_unasked && arrival == Arrival::New;
-                if pushes && is_confirmed {
+                if is_confirmed {
                     let more = self.rng.below(RECEIPT);
                     followed.unconfirmed.add(bytes, now, more);
-                } else if !is_quiet {
-                    followed.ask_at = now;
                 }
                 is_quiet
             }
@@ -329,7 +320,7 @@ impl Followed {
             ask_at: now,
             asks_anew: false,
             times: 0,
-            pushes: false,
+            is_accepted: false,
             unconfirmed: Unconfirmed::default(),
             unavailable_since: None,
             idle_since: now,
@@ -344,8 +335,8 @@ impl Followed {
         quiet.min(self.idle_since + UNREAD)
     }
 
-    fn heard(&mut self, pushes: bool, now: Time) {
-        self.pushes = pushes;
+    fn heard(&mut self, now: Time) {
+        self.is_accepted = true;
         self.times = 0;
         self.unavailable_since = None;
         self.ask_at = now + RENEW;
@@ -375,7 +366,7 @@ impl Followed {
             hold_ms: 0,
             ..self.request(id, true)
         };
-        self.pushes.then_some(goodbye)
+        self.is_accepted.then_some(goodbye)
     }
 }
 
@@ -389,8 +380,8 @@ impl Unconfirmed {
     }
 }
 
-/// How long a node may stay quiet that had nothing for so many revisions: what is said to have nothing must
-/// not be compacted at the next node that is asked. A node of today says so in time by itself.
+/// How soon to renew a watch whose last reply skipped so many revisions. Its position must stay within the history of the
+/// next leader, even if the node's own position updates are lost.
 fn renewal(passed: u64) -> Duration {
     let share = MAX_HISTORY as u64 / 4;
     let parts = u32::try_from(passed / share).unwrap_or(u32::MAX);

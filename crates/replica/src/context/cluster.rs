@@ -233,18 +233,10 @@ impl Context {
             return None;
         }
         self.outdated.sources = false;
-        let votes = |node: &&ActiveNode| {
-            let reads = self
-                .endpoint
-                .peers
-                .speaks(node.key)
-                .is_none_or(|speaks| speaks > 1);
-            reads && self.is_or_claims_to_be_voter(node)
-        };
         let mut sources: Vec<NodeKey> = self
             .presence
             .active()
-            .filter(votes)
+            .filter(|node| self.is_or_claims_to_be_voter(node))
             .map(|n| n.key)
             .collect();
         sources.truncate(MAX_SOURCES);

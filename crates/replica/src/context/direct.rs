@@ -3,7 +3,7 @@
 //! The runtime makes the connections, and presents them all as [`Link::DIRECT`]. They carry the same frames as a broker,
 //! so exclusion does not rest on them. A tiebreaker does rest on the broker, and must never take one for the other.
 //!
-//! Addresses travel in handshakes, and earlier releases ignore them. Every handshake carries them, so an announcement
+//! Addresses travel in handshakes. Every handshake carries them, so an announcement
 //! to all nodes also fetches the addresses of those that had not admitted this process yet.
 
 use protocol::channel::endpoint::Announced;

@@ -5,13 +5,11 @@
 
 mod cluster;
 mod direct;
+mod lease_tags;
 mod load;
 mod packets;
 mod replies;
 mod time;
-mod versions;
-
-pub use versions::misleads_older_builds;
 
 use std::time::Duration;
 
@@ -62,8 +60,6 @@ pub(crate) struct Context {
     pub(crate) broker_round_trip: Duration,
     pub(crate) lobby: Lobby,
     pub(crate) presence: Presence,
-    /// A member ran an older build when the members' versions last changed.
-    pub(crate) may_be_mixed: bool,
 
     /// `None` until the node belongs to a cluster.
     pub(crate) raft: Option<Raft>,
@@ -99,8 +95,6 @@ pub(crate) struct Outdated {
     pub(crate) rank: bool,
     /// The voters that an observer can fetch from.
     pub(crate) sources: bool,
-    /// The frame version of broadcasts.
-    pub(crate) versions: bool,
     /// The largest size of a message.
     pub(crate) limits: bool,
 }
@@ -119,6 +113,8 @@ pub(crate) struct ConsensusState {
     pub(crate) applied_term: raft::Term,
     /// When this node last became leader.
     pub(crate) leads_since: raft::Time,
+    /// Whether the state has had a tagged lease since this process started.
+    has_seen_lease_tag: bool,
     /// Whether consensus has seen this step's time.
     pub(crate) ticked: bool,
     /// The commands that are proposed at the end of this step.
@@ -155,7 +151,6 @@ impl Context {
         let incarnation = Incarnation(incarnation);
         let (name, ring) = (config.name.clone(), config.ring.clone());
         let mut endpoint = Endpoint::new(name.clone(), key, incarnation, topics, ring, nonces)
-            .speaking(config.frame_version)
             .asking_for_lease(failover.map(Failover::lease));
         endpoint.tiebreaker = config.effective_tiebreaker().map(|kind| kind as u8);
         endpoint.has_several = config.has_local_clients;
@@ -195,7 +190,6 @@ impl Context {
             )
             .refounding(mode.is_elect()),
             presence: Presence::default(),
-            may_be_mixed: true,
             raft: None,
             consensus: ConsensusState {
                 durable: Some(durable),
@@ -207,7 +201,6 @@ impl Context {
             outdated: Outdated {
                 rank: true,
                 sources: true,
-                versions: true,
                 limits: true,
             },
             effects: Vec::new(),
@@ -256,9 +249,6 @@ fn read_formation(
         && record.witnesses.contains(&config.key) != config.witness
     {
         return Err(StartError::Witness);
-    }
-    if versions::needs_newer_version(durable, config.frame_version) {
-        return Err(StartError::FrameVersion(config.frame_version));
     }
     Ok(holds)
 }

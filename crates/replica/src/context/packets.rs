@@ -1,13 +1,10 @@
 //! Limits messages to the largest packet that every member's broker accepts.
 //!
-//! Each process announces its own limit in handshakes. A leader cuts appends and snapshots to the smallest one, because
-//! older builds cannot reassemble a split frame. Only a single entry that is larger is split.
+//! Each process announces its own limit in handshakes. A leader cuts appends and snapshots to the smallest one, so that a
+//! lost packet costs only one of them. Only a single entry that is larger is split into parts.
 
-use protocol::channel::endpoint::TooLarge;
 use protocol::channel::parts::{ANY_PACKET, body_room};
 use protocol::name::MAX_NAME;
-use protocol::wire::{Write, to_vec};
-use raft::NodeKey;
 
 use crate::context::Context;
 
@@ -19,14 +16,14 @@ const MEMBER: usize = 24 + MAX_NAME;
 
 impl Context {
     pub(crate) fn update_limits(&mut self) {
-        self.outdated.limits |= self.endpoint.heard_takes() || self.outdated.versions;
+        self.outdated.limits |= self.endpoint.heard_takes();
         let Some(raft) = self.raft.as_mut().filter(|_| self.outdated.limits) else {
             return;
         };
         self.outdated.limits = false;
         let peers = &self.endpoint.peers;
         let members = raft.configuration().all_members();
-        let taken = members.filter_map(|key| peers.takes(key).flatten());
+        let taken = members.filter_map(|key| peers.takes(key));
         let least = taken.min().map_or(ANY_PACKET, |bytes| bytes as usize);
         self.endpoint.set_all_take(least);
         let packet = least.min(self.endpoint.takes());
@@ -35,28 +32,5 @@ impl Context {
         let room = body_room(packet, topic).saturating_sub(MESSAGE_HEAD);
         // With many members, a snapshot chunk may exceed a packet, and is then split.
         raft.set_message_room(room.saturating_sub(members * MEMBER).max(room / 2));
-    }
-
-    /// Refuses a write that would have to be split while a member with an older build is online.
-    pub(crate) fn too_large_for_older(&self, write: &Write) -> Option<TooLarge> {
-        let packet = self.endpoint.packet_to_all();
-        if packet >= ANY_PACKET {
-            return None;
-        }
-        let raft = self.raft.as_ref()?;
-        let size = to_vec(write).len() + MESSAGE_HEAD;
-        let topic = self.endpoint.topics.root().len() + "/rpc//".len() + 2 * MAX_NAME;
-        if size <= body_room(packet, topic) {
-            return None;
-        }
-        let members = raft.configuration().all_members();
-        let is_older = |key: &NodeKey| self.endpoint.peers.takes(*key) == Some(None);
-        let mut older = members.filter(|key| is_older(key) && self.is_responsive(*key));
-        let receiver = older.find_map(|key| self.name_of(key))?;
-        Some(TooLarge {
-            size,
-            max: packet,
-            receiver,
-        })
     }
 }

@@ -1,12 +1,11 @@
-//! Sends requests to the leader, and answers to the clients that wait for them.
+//! Sends answers to the clients that wait for them.
 
 use std::time::Duration;
 
 use protocol::name::Name;
-use protocol::wire::{Answer, Body, GatherHint, Reply, Request};
+use protocol::wire::{Answer, Body, GatherHint, Reply};
 use raft::{ClientId, Refusal, RequestNumber};
 
-use crate::client::requests::older_leader;
 use crate::context::Context;
 use crate::interface::Effect;
 
@@ -50,25 +49,14 @@ impl Context {
         gather: Option<GatherHint>,
     ) {
         let (client, number) = (requester.client, requester.number);
-        let reply = |answer| Reply {
+        let reply = Reply {
             gather,
             ..Reply::new(client, number, answer)
         };
-        let Origin::Remote(name) = &requester.origin else {
-            return self.on_reply(reply(answer));
-        };
-        let speaks = || self.endpoint.peers.speaks_as(name);
-        let answer = match answer {
-            Answer::SessionForgotten(_) if speaks().is_some_and(|version| version < 2) => {
-                Answer::SessionExpired
-            }
-            answer => answer,
-        };
-        let mut body = Body::Reply(reply(answer));
-        if let Err(too_large) = self.endpoint.reaches(name, &body) {
-            body = Body::Reply(reply(Answer::TooLarge(too_large.max as u64)));
+        match &requester.origin {
+            Origin::Remote(name) => self.endpoint.send(name, &Body::Reply(reply)),
+            Origin::Local => self.on_reply(reply),
         }
-        self.endpoint.send(name, &body);
     }
 
     /// Passes an answer to the local caller that waits for it.
@@ -80,24 +68,5 @@ impl Context {
             }
             self.effects.push(Effect::Done { token, result });
         }
-    }
-
-    /// Forwards a local caller's request to a leader on another node.
-    pub(crate) fn ask_leader(&mut self, leader: &Name, request: Request) {
-        let (client, number) = (request.client, request.number);
-        let request = Body::Request(request);
-        if let Err(too_large) = self.endpoint.reaches(leader, &request) {
-            if let Some((token, error)) = self.requests.refuse(number, &too_large) {
-                let result = Err(error);
-                self.effects.push(Effect::Done { token, result });
-            }
-            return;
-        }
-        if !self.endpoint.is_too_old(leader, &request) {
-            return self.endpoint.send(leader, &request);
-        }
-        let why = self.older_build();
-        let answer = Answer::NotYet(why.unwrap_or_else(|| older_leader(leader)));
-        self.on_reply(Reply::new(client, number, answer));
     }
 }

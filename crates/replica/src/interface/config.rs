@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use protocol::channel::frame::VERSION;
 use protocol::channel::keys::{ClusterKey, KeyRing};
 use protocol::name::{Metric, Name};
 use protocol::state::bounds::Bounds;
@@ -84,9 +83,6 @@ pub struct Config {
     /// How long a leader that hands over waits for [`Input::Relinquished`](crate::Input::Relinquished). If that does
     /// not arrive, the successor waits for the lease to expire. The default is 10 s.
     pub relinquish_timeout: Duration,
-    /// The newest frame version to speak, for an upgrade or a downgrade node by node. Default:
-    /// the newest that this build knows.
-    pub frame_version: u8,
     /// Whether the node is a witness, which stores the log for others, applies nothing, and leads only to hand over.
     pub witness: bool,
     /// The brokers that the node uses at the same time, in human-readable form and in the order of their
@@ -137,7 +133,6 @@ impl Config {
             scales_down: false,
             autopilot: None,
             relinquish_timeout: Duration::from_secs(10),
-            frame_version: VERSION,
             witness: false,
             brokers: Vec::new(),
             has_broker: true,
@@ -258,9 +253,4 @@ pub enum StartError {
         "this node has promised to form a cluster as a witness and was started as a data node, or the reverse: start it as before (`mqraft witness` or `mqraft node`)"
     )]
     Witness,
-    /// The disk has data that needs a newer frame version than the configured one.
-    #[error(
-        "the data directory holds data that is newer than frame version {0}: an older build cannot use it any more. Start this build without --frame-version"
-    )]
-    FrameVersion(u8),
 }

@@ -151,8 +151,6 @@ pub enum LeaseReason {
     Stall(Option<Duration>),
     /// No more stalls are expected.
     Steady,
-    /// This node runs a release that would not wait out a long lease.
-    OlderRelease(String),
 }
 
 /// Why a node must stop.

@@ -12,7 +12,6 @@ use raft::{AgreedSettings, LeaseSource, Measured, NodeKey, Options, Settings};
 use crate::context::Context;
 use crate::failover::Failover;
 use crate::interface::{Event, LeaseReason};
-use crate::lease_policy::stalls::find_older_release;
 use crate::lease_policy::{LeaseChange, LeasePolicy};
 
 /// A lease must last this many round trips to be chosen, or to be kept.
@@ -53,7 +52,7 @@ impl LeasePolicy {
             .unwrap_or((lease, reason));
         // A voter without a failover time asks for no more than the link allows.
         let lease = match source {
-            LeaseSource::Failover => lease.min(self.lease_limit(cx)),
+            LeaseSource::Failover => lease.min(self.lease_limit()),
             _ => lease.max(settings.fitted_to(measured.round_trip).lease()),
         };
         let follows_failover = agreed.lease_source() == LeaseSource::Failover;
@@ -93,7 +92,7 @@ impl LeasePolicy {
         match self.failover {
             // A successor commits nothing before a lease for reads has ended.
             Some(failover) => (!settings.lease_reads)
-                .then(|| failover.long_lease(round_trip).min(self.lease_limit(cx))),
+                .then(|| failover.long_lease(round_trip).min(self.lease_limit())),
             // A test cluster starts with a lease below the default.
             None if cx.options.election_timeout < own => Some(own),
             None => Some(Settings::LONG_LEASE),
@@ -101,10 +100,9 @@ impl LeasePolicy {
     }
 
     /// The longest lease that a member with a shorter failover time waits out before it creates a new cluster.
-    fn lease_limit(&self, cx: &Context) -> Duration {
+    fn lease_limit(&self) -> Duration {
         match self.shorter_failover {
             None => Duration::MAX,
-            Some((lease, _)) if find_older_release(cx).is_some() => lease,
             Some(_) => Settings::LONG_LEASE,
         }
     }

@@ -19,7 +19,7 @@ use crate::failover::Failover;
 use crate::interface::{Config, Event, LeaseReason, Limit, TooShort};
 use crate::presence::Interest;
 use failover::FailoverLease;
-use stalls::{Stalls, find_older_release};
+use stalls::Stalls;
 
 /// How often the measurements are compared with the settings, at most.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
@@ -36,8 +36,6 @@ const OUTAGE_FACTOR: u32 = 3;
 #[derive(Default)]
 pub(crate) struct LeasePolicy {
     stalls: Stalls,
-    /// A node that would not wait out a long lease, as of this node's last check as leader.
-    older_release: Option<NodeKey>,
     /// The member with the shortest failover time and the lease that it asks for, if it would not wait out this node's
     /// longest lease.
     shorter_failover: Option<(Duration, NodeKey)>,
@@ -93,10 +91,9 @@ impl LeasePolicy {
     }
 
     /// How long another node is certain to listen before it leads a new cluster, if that is less than this node's longest
-    /// lease. An older release waits only for the current lease.
+    /// lease.
     pub(crate) fn peer_patience(&self) -> Option<Duration> {
-        let by_release = self.older_release.map(|_| Duration::ZERO);
-        by_release.or(self.shorter_failover.map(|_| Settings::LONG_LEASE))
+        self.shorter_failover.map(|_| Settings::LONG_LEASE)
     }
 
     /// Starts a check if one is due: adapts Raft's timers to the link, and warns of settings that are too short.
@@ -116,9 +113,6 @@ impl LeasePolicy {
         if let Some(failover) = self.failover {
             let set = failover.election_timeout();
             self.warn_if_short(cx, Limit::Failover, set, measured.sync, measured);
-        }
-        if cx.leads() && self.depends_on_lease(cx) {
-            self.older_release = find_older_release(cx);
         }
         self.watch_for_shorter_failover(cx);
         self.fit_heartbeats(cx);
@@ -169,9 +163,7 @@ impl LeasePolicy {
     fn may_lengthen_lease(&self, cx: &Context) -> bool {
         let agreed = cx.raft.as_ref().map(Raft::settings);
         agreed.is_some_and(|agreed| {
-            self.may_change_lease(cx, agreed)
-                && find_older_release(cx).is_none()
-                && self.long_lease(cx) > Some(agreed.settings.lease())
+            self.may_change_lease(cx, agreed) && self.long_lease(cx) > Some(agreed.settings.lease())
         })
     }
 
@@ -198,7 +190,7 @@ impl LeasePolicy {
     /// Returns the settings to propose if this leader created the cluster with an operator's lease that other nodes
     /// would take for an automatic one.
     ///
-    /// The formation record cannot name the source, because older nodes must compute the same digest of it.
+    /// The formation record cannot name the source, because its digest is the cluster's id.
     pub(crate) fn unrecorded_founding_lease(
         &self,
         cx: &Context,
@@ -240,11 +232,6 @@ impl LeasePolicy {
             }
             fitted = fitted.with_lease(fitted.lease().max(lease));
         } else if cx.raft.as_ref().is_some_and(Raft::has_long_lease) && !is_short {
-            let fitted = settings.fitted_to(longest_without_outages(measured));
-            if let Some(older) = self.older_release.filter(|_| fitted != settings) {
-                let reason = LeaseReason::OlderRelease(cx.display_name(older).to_string());
-                return Some(LeaseChange::new(fitted, LeaseSource::Automatic, reason));
-            }
             reason = LeaseReason::Steady;
         }
         let is_long = settings.lease() > fitted.lease() * 3 / 2;

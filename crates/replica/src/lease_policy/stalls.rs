@@ -98,7 +98,7 @@ impl Stalls {
 impl LeasePolicy {
     /// Why this leader wants a lease that outlasts stalls; `None` if it does not.
     pub(super) fn expects_stalls(&self, cx: &Context) -> Option<LeaseReason> {
-        if !self.depends_on_lease(cx) || self.older_release.is_some() {
+        if !self.depends_on_lease(cx) {
             return None;
         }
         let stalls = &self.stalls;
@@ -231,16 +231,6 @@ enum Silence {
     Replaced,
     /// One of its followers.
     Heard,
-}
-
-/// Finds a node that would not wait out a long lease before it leads a new cluster.
-pub(super) fn find_older_release(cx: &Context) -> Option<NodeKey> {
-    let members = cx
-        .raft
-        .iter()
-        .flat_map(|it| it.configuration().all_members());
-    let mut nodes = members.chain(cx.presence.active().map(|node| node.key));
-    nodes.find(|key| cx.endpoint.peers.knows_long_lease(*key) == Some(false))
 }
 
 fn leader_contact(

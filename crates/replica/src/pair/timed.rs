@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use protocol::channel::frame::{Header, VERSION};
+use protocol::channel::frame::Header;
 use protocol::channel::link::{Link, Session};
 use protocol::leader_record::LeaderRecord;
 use protocol::name::Name;
@@ -118,7 +118,7 @@ impl TimedTakeOver {
 }
 
 impl Situation<'_> {
-    /// The time of the question that a report answers. An older build does not say it, and never takes over by itself.
+    /// The time of the question that a report answers.
     fn answered_question(&self, report: &Report) -> Option<Time> {
         match report.pair {
             Some(pair) => pair.asked_at.map(Time).filter(|at| *at <= self.now),
@@ -261,7 +261,7 @@ impl Pair {
             return;
         };
         // A new disk under the peer's name has nothing of the peer's.
-        let sender = Header::parse(frame, VERSION).ok().map(|it| it.node_key);
+        let sender = Header::parse(frame).ok().map(|it| it.node_key);
         let is_sender =
             |(key, member)| from.as_str() == member && sender.is_none_or(|it| it == key);
         let is_sign = node.rivals().any(is_sender);

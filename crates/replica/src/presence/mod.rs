@@ -245,17 +245,6 @@ impl Presence {
             .map(|tracked| &tracked.said.claim.node)
     }
 
-    /// Whether a node is online by its own word, rather than by the cluster's alone. Without its name, all are searched.
-    pub(crate) fn has_spoken(&self, key: NodeKey, name: Option<&str>) -> bool {
-        let spoken = |it: &Tracked| {
-            it.said.claim.node.key == key && it.active && !it.said.claim.is_adopted()
-        };
-        match name {
-            Some(name) => self.nodes.get(name).is_some_and(spoken),
-            None => self.nodes.values().any(spoken),
-        }
-    }
-
     pub(crate) fn get<N>(&self, name: &N) -> Option<&ActiveNode>
     where
         N: Ord + ?Sized,

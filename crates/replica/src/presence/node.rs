@@ -65,7 +65,7 @@ pub enum PresenceRole {
 /// What a node's program would do with the lead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Interest {
-    /// The node does not say, as before version 0.4.
+    /// The node has not said.
     Unknown,
     /// Nothing: the program is still starting, or its work has ended.
     Idle,

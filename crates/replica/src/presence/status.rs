@@ -56,19 +56,20 @@ pub(crate) struct Status {
     metric: f64,
     #[serde(default, skip_serializing_if = "Tags::is_empty")]
     tags: Tags,
+    /// The signature of all fields above. Despite its name, it has nothing to do with the labels in `tags`.
     tag: String,
     #[serde(default, skip_serializing_if = "String::is_empty")]
     interest: String,
-    /// Covers `tag` and `interest`. Older nodes would reject a `tag` that covers a field which they do not know.
+    /// The signature of `tag` and `interest`. Later fields are signed apart, since a release must know all that `tag` covers.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     interest_tag: String,
     /// See [`Offers`].
     #[serde(default, skip_serializing_if = "String::is_empty")]
     work: String,
-    /// Covers `tag` and `work`.
+    /// The signature of `tag` and `work`.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     work_tag: String,
-    /// Present if the node's data directory ends with it. Covers `tag`.
+    /// Present if the node's data directory ends with it. It is a signature of `tag`.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     ephemeral_tag: String,
 }
@@ -114,7 +115,7 @@ impl Status {
         (status.state == State::Online).then_some(status.role)
     }
 
-    /// The birth, or the news, of a node.
+    /// The signed status of a node that is online. It is published at the start of a session and after each change.
     pub(crate) fn online(
         ring: &KeyRing,
         speaker: Speaker<'_>,
@@ -201,7 +202,7 @@ impl Status {
         whole.unwrap_or(without_work).into()
     }
 
-    /// What the tag covers: the cluster and every field, between bytes that none of them holds.
+    /// The bytes that `tag` signs: the cluster and the fields, separated by newlines, which none of them contains.
     fn tagged(&self, root: &str) -> Vec<u8> {
         let Status {
             v,

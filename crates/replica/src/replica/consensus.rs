@@ -1,7 +1,7 @@
 //! Forms the cluster, steps Raft and carries out its effects.
 
 use protocol::state::store::Store;
-use protocol::wire::{Body, Formation, Hello, Write, command, to_vec};
+use protocol::wire::{Body, Formation, Hello, command, to_vec};
 use raft::{Durable, HardState, LeaseSource, Payload, Persist, PersistSeq, Raft, Role};
 
 use super::split_brain::situation;
@@ -10,9 +10,6 @@ use crate::formation::Step;
 use crate::interface::{Effect, Event, Part, StopReason};
 use crate::pair::Pair;
 use crate::replica::Replica;
-
-/// A node that is kept at an older frame version than this has no checksums, like the releases of that version.
-const CHECKSUM_VERSION: u8 = 3;
 
 impl Replica {
     /// Enters the running phase, once the node's name is known to be free.
@@ -53,7 +50,7 @@ impl Replica {
             if formation.voters.contains_key(&self.cx.endpoint.key) {
                 let rivals = self.cx.lobby.rivals();
                 self.with_split_brain(|split, node, _| split.note_rivals(node, rivals));
-                // Without a report, this node would be mistaken for an older build, which yields to no other cluster.
+                // Without a report, 0.6.0 would mistake this node for an older release, which yields to no other cluster.
                 let hello = Hello {
                     report: Some(Box::default()),
                     ..self.cx.lobby.hello(true)
@@ -99,10 +96,7 @@ impl Replica {
         if let Some(epoch) = self.ended_epoch.or(is_founder.then(|| raft.lease_epoch())) {
             raft = raft.with_released(epoch);
         }
-        self.cx.raft = Some(match self.cx.endpoint.speaks() >= CHECKSUM_VERSION {
-            true => raft.with_checksums(Store::digest_of),
-            false => raft,
-        });
+        self.cx.raft = Some(raft.with_checksums(Store::digest_of));
         let agreed = self.cx.raft.as_ref().map(Raft::settings);
         if let Some(agreed) = agreed.filter(|it| it.lease_source() == LeaseSource::Failover) {
             self.await_longer_lease(agreed.settings.lease());
@@ -200,7 +194,7 @@ impl Replica {
             }
             raft::Effect::Apply(entries) => {
                 let configures = |e: &raft::Entry| matches!(e.payload, Payload::Configuration(..));
-                self.cx.outdated.versions |= entries.iter().any(configures);
+                self.cx.outdated.limits |= entries.iter().any(configures);
                 entries.iter().for_each(|entry| self.apply(entry));
             }
             raft::Effect::Restore(snapshot) => {
@@ -252,6 +246,7 @@ impl Replica {
         }
         let applied = self.cx.store.apply(entry);
         self.cx.consensus.applied_term = entry.term;
+        self.cx.note_lease_tags();
         self.server
             .on_applied(&self.cx, entry, applied.as_ref().map(|it| &it.answer));
         if let Payload::Command(command) = &entry.payload
@@ -282,6 +277,7 @@ impl Replica {
             }
             Ok(store) => {
                 self.cx.store = store.bounded(self.cx.store.bounds());
+                self.cx.note_lease_tags();
                 self.disk.on_restored(&self.cx, snapshot.data.len());
                 self.with_split_brain(|split, node, _| split.notice_retirement(node));
             }
@@ -315,7 +311,7 @@ impl Replica {
             self.server.on_lead_lost(&mut self.cx);
         }
         self.steering.on_leader_changed(&mut self.cx);
-        self.cx.outdated.versions = true;
+        self.cx.outdated.limits = true;
         self.cx.event(Event::StatusChanged);
     }
 

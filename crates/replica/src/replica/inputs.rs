@@ -251,7 +251,7 @@ impl Replica {
         }
         if let (Ok(_), Topic::Broadcast { from }) = (&received, &topic)
             && !self.cx.is_formed()
-            && self.cx.endpoint.peers.speaks_as(from).is_none()
+            && !self.cx.endpoint.peers.has_admitted(from)
         {
             self.cx.lobby.await_handshake(from, self.cx.now);
         }
@@ -313,11 +313,12 @@ impl Replica {
                 self.cx.requests.on_new_leader(self.cx.now);
             }
             self.cx.presence.on_admitted(&name, key, incarnation);
+            self.old_releases.on_admitted(&mut self.cx, &name, key);
             let node = self.cx.presence.get(&name);
             self.cx.outdated.sources |=
                 node.is_some_and(|node| self.cx.is_or_claims_to_be_voter(node));
             self.cx.outdated.rank |= self.cx.is_voter(key);
-            self.cx.outdated.versions = true;
+            self.cx.outdated.limits = true;
         }
         Ok(())
     }
@@ -440,6 +441,7 @@ impl Replica {
         } = incoming;
         if self.cx.endpoint.peers.is_admitted(key, incarnation) {
             self.cx.presence.on_heard(&from, key, incarnation);
+            self.old_releases.on_message(&mut self.cx, key, &body);
             self.duplicates
                 .on_message(&mut self.cx, &from, key, incarnation);
             if self.pair.as_ref().is_some_and(Pair::awaits_peer) {

@@ -29,10 +29,7 @@ impl Replica {
 
     /// Returns whether Raft has accepted the proposal.
     fn propose_settings(&mut self, settings: AgreedSettings) -> bool {
-        if self.steering.is_leaving()
-            || self.split_brain.is_retiring()
-            || self.cx.older_build().is_some()
-        {
+        if self.steering.is_leaving() || self.split_brain.is_retiring() {
             return false;
         }
         self.consensus(raft::Input::Reconfigure {

@@ -46,6 +46,7 @@ use crate::interface::{
 };
 use crate::lease_policy::LeasePolicy;
 use crate::missing_writes::KeyGuard;
+use crate::old_releases::OldReleases;
 use crate::pair::Pair;
 use crate::presence::PresenceEvent;
 use crate::presence::session_plan::SessionPlan;
@@ -72,6 +73,7 @@ pub struct Replica {
     duplicates: Duplicates,
     key_guard: KeyGuard,
     lease_policy: LeasePolicy,
+    old_releases: OldReleases,
     /// `None` without a tiebreaker.
     pair: Option<Pair>,
     roll_call: RollCall,
@@ -139,6 +141,7 @@ impl Replica {
             duplicates: Duplicates::default(),
             key_guard: KeyGuard::default(),
             lease_policy: LeasePolicy::new(&config),
+            old_releases: OldReleases::default(),
             pair,
             roll_call: RollCall::default(),
             server: Server::default(),
@@ -160,6 +163,12 @@ impl Replica {
         replica.cx.lobby.evidence.is_ephemeral = replica.cx.storage.is_ephemeral();
         replica.inherit(config.bequest);
         Ok(replica)
+    }
+
+    /// Lets a test imitate the handshake of another release.
+    #[cfg(test)]
+    pub(crate) fn endpoint_mut(&mut self) -> &mut protocol::channel::endpoint::Endpoint {
+        &mut self.cx.endpoint
     }
 
     /// The client id, Last Will and subscriptions for each session with a broker.
@@ -231,10 +240,11 @@ impl Replica {
             self.announcer.poll_deadline(),
             self.steering.deadline(&self.cx),
             self.backing.deadline(),
+            self.old_releases.deadline().filter(|_| running),
             self.survivors.deadline(),
             self.ask_pair(Pair::deadline),
             self.server.deadline(&self.cx),
-            self.roll_call.write_deadline(&self.cx, self.can_work()),
+            self.roll_call.write_deadline(self.can_work()),
             self.disk.deadline(&self.cx),
         ];
         deadlines.into_iter().flatten().min()
@@ -258,8 +268,11 @@ impl Replica {
         self.with_split_brain(|split, node, _| split.retire(node));
     }
 
-    /// Decides what other clusters and the pair's peer allow, before any request is served.
+    /// Decides what old releases, other clusters and the pair's peer allow, before any request is served.
     fn update_permissions(&mut self) {
+        if let Some(input) = self.old_releases.update(&mut self.cx) {
+            self.consensus(input);
+        }
         if self.cx.is_led() {
             self.cx.lobby.evidence.on_leader();
             if self.cx.reaches_broker() {
@@ -366,7 +379,6 @@ impl Replica {
         self.keep_backing();
         self.update_rank();
         self.cx.update_limits();
-        self.cx.update_broadcast_version();
         if let Some(input) = self.cx.sources_input() {
             self.consensus(input);
         }
@@ -390,7 +402,7 @@ impl Replica {
             self.run();
         }
         self.name_probe.on_time(self.cx.now);
-        self.cx.outdated.versions |= self.cx.endpoint.peers.on_time(self.cx.now);
+        self.cx.outdated.limits |= self.cx.endpoint.peers.on_time(self.cx.now);
         if self.cx.phase != Phase::Running || !self.can_work() {
             return;
         }

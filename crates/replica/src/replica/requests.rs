@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use protocol::state::LeaseId;
-use protocol::wire::{Answer, Operation, Request, Write};
+use protocol::wire::{Answer, Body, Operation, Request, Write};
 use raft::{ReadId, Role};
 
 use crate::context::{Origin, Requester};
@@ -92,7 +92,7 @@ impl Replica {
             return Some(Answer::NotYet(why));
         }
         let refusal = self.backing.refusal(&self.cx, operation);
-        if let Some(refusal) = refusal.or_else(|| self.server.refusal(&self.cx, operation)) {
+        if let Some(refusal) = refusal.or_else(|| self.server.refusal(operation)) {
             return Some(refusal);
         }
         let Operation::Write(write) = operation else {
@@ -145,7 +145,7 @@ impl Replica {
         for request in self.cx.requests.due(self.cx.now) {
             match leader == self.cx.endpoint.name {
                 true => self.serve(request, Origin::Local),
-                false => self.cx.ask_leader(&leader, request),
+                false => self.cx.endpoint.send(&leader, &Body::Request(request)),
             }
         }
     }

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use protocol::channel::keys::{Incarnation, Nonces};
 use protocol::name::Name;
 use protocol::topic::Topic;
-use protocol::wire::{Body, Write};
+use protocol::wire::Body;
 use raft::message::Body as Consensus;
 use raft::{Message, NodeKey};
 
@@ -44,9 +44,6 @@ macro_rules! situation {
             leased_until: $node.cx.leased_until,
             applied_term: $node.cx.consensus.applied_term,
             queued_proposals: $node.cx.consensus.proposals.len() as u64,
-            is_mixed: $node.cx.is_mixed(),
-            can_raise_tokens: $node.split_brain.has_token_floor()
-                && $node.cx.all_speak(Write::RAISE_VERSION),
             pair_skipped_tokens: $node.pair_skipped_tokens(),
             rejoins: $node.cx.mode.is_elect()
                 || $node.pair.as_ref().is_some_and(Pair::takes_over_by_time),

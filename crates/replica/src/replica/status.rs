@@ -93,7 +93,7 @@ impl Replica {
         }
     }
 
-    /// All present troubles as one text, which is all that earlier releases read.
+    /// All present troubles as one text.
     fn trouble(&self) -> Option<String> {
         let texts = self.troubles().into_iter().map(|it| it.to_string());
         texts.reduce(|all, next| format!("{all}; also, {next}"))

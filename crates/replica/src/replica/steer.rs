@@ -64,7 +64,7 @@ impl Replica {
     }
 
     pub(super) fn hand_over(&mut self, to: NodeKey, reason: TransferReason) {
-        self.with_steering(|steering, cx, _, _| steering.hand_over(cx, to, reason));
+        self.with_steering(|steering, _, _, _| steering.hand_over(to, reason));
     }
 
     pub(super) fn update_rank(&mut self) {

@@ -246,11 +246,7 @@ impl Replica {
         // The last node of `elect` that has the keys need not be a member.
         let is_survivor = self.log_end_as_survivor().is_some() && self.cx.reaches_broker();
         // The floor and the record rank this history, so no crash may separate them from the take-over.
-        let can_raise = self.cx.all_that_answered_speak(Write::RAISE_VERSION);
-        let writes = can_raise
-            .then(|| Write::raise_tokens_after_fork(floor))
-            .into_iter()
-            .chain(write);
+        let writes = std::iter::once(Write::raise_tokens_after_fork(floor)).chain(write);
         let input = raft::Input::TakeOver {
             above: self.split_brain.take_over_term(&self.situation()),
             name: is_survivor.then(|| self.cx.endpoint.name.to_string()),

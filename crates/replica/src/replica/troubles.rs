@@ -49,10 +49,8 @@ impl Replica {
             false => outage,
         };
         let outage = self.voter_monitor.outage_since();
-        let troubles = outage
-            .map(|since| for_library(self.describe_outage(since)))
-            .into_iter();
-        troubles
+        (self.old_releases.trouble().into_iter())
+            .chain(outage.map(|since| for_library(self.describe_outage(since))))
             .chain(missing_writes::trouble(&self.cx))
             .chain(self.backing.census().and_then(|it| it.trouble()))
             .chain((self.cx.lobby.standing_trouble().cloned()).or_else(|| self.unrouted_prefix()))

@@ -99,9 +99,6 @@ impl RollCall {
         topic: &Topic,
         payload: &Bytes,
     ) -> Result<(), Refused> {
-        if cx.endpoint.speaks() < 2 {
-            return Ok(()); // This version has no roll calls, and gets status requests instead.
-        }
         let Some(Incoming {
             from,
             key,
@@ -180,7 +177,7 @@ fn send_challenge(cx: &mut Context, challenge: u64, asks: Asks) {
         return cx.endpoint.call(None, &call(window));
     }
     for (name, asked) in asks.names {
-        // An older build ignores challenges, but answers a status request.
+        // Every second attempt is a status request, which also passes a broker that drops the topics of roll calls.
         if asked % 2 == 0 {
             cx.endpoint.call(Some(&name), &call(Duration::ZERO));
         }

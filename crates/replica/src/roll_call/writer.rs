@@ -76,7 +76,7 @@ impl RollCall {
             self.begin_writing(cx, term);
         }
         self.note_changes(cx);
-        if !can_work || cx.is_mixed() {
+        if !can_work {
             return;
         }
         let batch = self.next_batch(cx);
@@ -210,9 +210,9 @@ impl RollCall {
         }
     }
 
-    pub(crate) fn write_deadline(&self, cx: &Context, can_work: bool) -> Option<Time> {
+    pub(crate) fn write_deadline(&self, can_work: bool) -> Option<Time> {
         let writer = self.writer.as_ref()?;
-        if !writer.pending.is_empty() || !can_work || cx.may_be_mixed {
+        if !writer.pending.is_empty() || !can_work {
             return None;
         }
         let now = (!writer.dirty.is_empty()).then_some(writer.next_at);

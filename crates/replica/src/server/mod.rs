@@ -69,26 +69,14 @@ pub(crate) enum Read {
 }
 
 impl Server {
-    /// Refuses a request that exceeds a limit, or that an online member could not apply.
-    pub(crate) fn refusal(&self, cx: &Context, operation: &Operation) -> Option<Answer> {
+    /// Refuses a request that exceeds a limit.
+    pub(crate) fn refusal(&self, operation: &Operation) -> Option<Answer> {
         if !operation.fits() {
             return Some(Answer::TooLarge(MAX_VALUE as u64));
         }
-        if self.waiting.len() + self.unconfirmed_reads.len() + self.confirmed_reads.len()
-            >= MAX_WAITING
-        {
-            return Some(Answer::Busy);
-        }
-        let Operation::Write(write) = operation else {
-            return None;
-        };
-        if let Some(too_large) = cx.too_large_for_older(write) {
-            return Some(Answer::Refused(too_large.to_string()));
-        }
-        (write.version() > 1 && cx.is_mixed()).then(|| {
-            let why = cx.older_build();
-            Answer::NotYet(why.unwrap_or_else(|| "a node runs an older build".to_owned()))
-        })
+        let waiting =
+            self.waiting.len() + self.unconfirmed_reads.len() + self.confirmed_reads.len();
+        (waiting >= MAX_WAITING).then_some(Answer::Busy)
     }
 
     /// Proposes a write if it fits into the state. `settled` and `begun` are those of its request.
@@ -113,7 +101,6 @@ impl Server {
         {
             Fits::Yes(bytes) => {
                 self.prepare_write(cx, told_revision, &write);
-                let begun = begun.filter(|_| !cx.is_mixed());
                 self.waiting.insert((client, number), requester.origin);
                 let tag = draw_lease_tag(cx, &write);
                 let command = command::tagged_command(client, number, settled, begun, write, tag);

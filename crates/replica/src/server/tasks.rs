@@ -287,15 +287,8 @@ impl Server {
         are_claims_frozen: bool,
     ) {
         self.tasks.propose_at = None;
-        let older_build = match cx.is_mixed() {
-            true => cx.older_build(),
-            false => None,
-        };
         for token in std::mem::take(&mut self.tasks.ready) {
-            match &older_build {
-                Some(why) => self.end_task(cx, token, TaskEnd::Refused(why.clone())),
-                None => self.propose_task(cx, told_revision, are_claims_frozen, token),
-            }
+            self.propose_task(cx, told_revision, are_claims_frozen, token);
         }
     }
 

@@ -54,7 +54,7 @@ impl Server {
     fn skip_revisions(&mut self, cx: &mut Context, told_revision: u64) {
         let (term, revision) = (cx.term(), cx.store.revision());
         let is_due = self.tokens.clock_checked_in != term || told_revision > revision;
-        if !is_due || !cx.all_speak(Write::RAISE_VERSION) {
+        if !is_due {
             return;
         }
         self.tokens.clock_checked_in = term;

@@ -17,7 +17,7 @@
 
 use protocol::channel::keys::{Incarnation, Nonces};
 use protocol::name::Name;
-use protocol::wire::{Formation, Hello, Holds, Report};
+use protocol::wire::{Formation, Hello, Holds};
 use raft::{NodeKey, Raft, Term};
 
 use super::others::{ANSWER_TIME, ForeignClusterState, Sign};
@@ -137,7 +137,7 @@ impl SplitBrain {
         is_fork: bool,
         nonces: &mut Nonces,
     ) {
-        let Some(state) = self.read_foreign_state(node, from, process, hello, is_fork) else {
+        let Some(state) = self.read_foreign_state(node, process, hello, is_fork) else {
             return;
         };
         let (cluster, rank) = (state.cluster, state.report.is_led.then_some(state.rank));
@@ -162,7 +162,6 @@ impl SplitBrain {
     fn read_foreign_state(
         &mut self,
         node: &Situation<'_>,
-        from: &Name,
         process: (NodeKey, Incarnation),
         hello: &Hello,
         is_fork: bool,
@@ -170,23 +169,13 @@ impl SplitBrain {
         let Holds::Formed(theirs) = &hello.holds else {
             return None;
         };
-        // An older build does not say whether it leads, and the oldest not even whether its cluster has a leader.
-        let seems_led = hello.standing.map_or_else(
-            || node.presence.get(from).is_some_and(|n| n.role == "leader"),
-            |standing| standing.is_led,
-        );
-        let report = hello.report.as_deref().cloned().unwrap_or_else(|| Report {
-            leads: seems_led,
-            is_led: seems_led,
-            ..Report::default()
-        });
+        let report = hello.report.as_deref().cloned().unwrap_or_default();
         self.handshake
             .floors
             .note(report.highest_token, report.highest_term);
         self.handshake.floors.is_of_fork |= is_fork;
         let ours = node.formation?;
         let supersedes = ours.is_recovered_from(theirs);
-        let is_older_build = hello.report.is_none();
         let has_keys = hello.standing.is_some_and(|it| !it.is_free_of_keys);
         let mut our_side = self.credentials(node, ours, theirs, process.0, is_fork);
         our_side.knows_founder &= self.may_displace(node, has_keys);
@@ -203,9 +192,6 @@ impl SplitBrain {
             is_deliberate: !is_fork && (supersedes || !theirs.is_auto()),
             rank: rank(&our_side, &their_side, is_fork),
             has_keys,
-            is_older_build,
-            // An older build stops renewing leases by its own rule, or has no leader to renew any.
-            needs_no_echo: is_older_build && (supersedes || !seems_led),
             report,
         })
     }
@@ -221,7 +207,6 @@ impl SplitBrain {
     ) -> Credentials {
         Credentials {
             is_led: node.is_led,
-            is_older_build: false,
             keys: is_fork.then(|| node.keys_report(speaker, None)).flatten(),
             pair_token_floor: node.pair_token_floor(),
             pairings: is_fork.then(|| node.pairings()),

@@ -374,10 +374,9 @@ impl SplitBrain {
         !is_known_to_have_none && node.store.claims().any(|claim| claim.created <= floor)
     }
 
-    /// While a member that is online could not apply the floor, tokens stay as they are.
     fn lacks_token_floor(&self, node: &Situation<'_>) -> bool {
         let floor = self.handshake.floors.token;
-        floor > 0 && floor > node.store.token_floor() && node.can_raise_tokens
+        floor > 0 && floor > node.store.token_floor()
     }
 
     /// Whether this leader is yet to raise its tokens above those of a cluster that new voters may never hear.

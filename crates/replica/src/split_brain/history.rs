@@ -18,8 +18,8 @@
 //! question delays no failover: a node waits for the answer only after a restart, its own or the leader's, and
 //! before it takes a snapshot.
 //!
-//! Older releases have no chained checksum. With them the question covers the last 64 entries, and a node that had
-//! uncommitted entries asks again once they are committed: they may be of another leader of the same term.
+//! The question also has a checksum of the last 64 entries. Release 0.6.0 requires it, and compares it if either node
+//! lacks the chained one.
 
 use std::time::Duration;
 
@@ -37,7 +37,7 @@ use super::{Action, SplitBrain};
 /// How many leading processes are remembered.
 const MAX_LEADERS: usize = 16;
 
-/// How many entries the checksum of older releases covers at most, and how much of each command: clients' ids are random.
+/// How many entries the fallback checksum covers at most, and how much of each command: clients' ids are random.
 const CHECKED_ENTRIES: u64 = 64;
 const CHECKED_BYTES: usize = 256;
 
@@ -49,7 +49,6 @@ const ASK_INTERVAL: Duration = Duration::from_millis(500);
 #[derive(Default)]
 pub(super) struct History {
     leaders: LiteMap<NodeKey, Leader>,
-    tail: Option<Tail>,
 }
 
 /// A process that has led in this node's hearing.
@@ -59,13 +58,6 @@ struct Leader {
     term: Term,
     check: Check,
     ask_at: Time,
-}
-
-/// The entries that were uncommitted in our log when a leader without checksums was first heard, until it has compared them.
-struct Tail {
-    leader: NodeKey,
-    end: Index,
-    asked_at: Option<Time>,
 }
 
 impl History {
@@ -129,7 +121,7 @@ fn checksum(raft: &Raft, last: Index, entries: u64) -> Option<u32> {
                 crc.update(&command.client.0.to_be_bytes());
                 crc.update(&command.data[..command.data.len().min(CHECKED_BYTES)]);
             }
-            // Older nodes drop the lease's source.
+            // A log that was stored by an older release lacks the lease's source.
             Payload::Configuration(configuration, _) => {
                 crc.update(&to_vec(&Payload::Configuration(
                     configuration.clone(),
@@ -162,20 +154,13 @@ impl SplitBrain {
         node: &Situation<'_>,
         from: &Name,
         (key, incarnation): (NodeKey, Incarnation),
-        mut message: Message,
+        message: Message,
     ) {
         if self.others.is_fork(key, incarnation) {
             return;
         }
         if self.others.has_suspects(|other| other == key) && node.is_member(key) {
             self.others.on_member_heard(from);
-        }
-        self.history.tail = self.history.tail.take().filter(|_| !node.leads());
-        // An observer compares nothing that it fetches. It is told that we have nothing new, so that it asks again soon.
-        if self.history.tail.is_some()
-            && let (RaftBody::Fetch(fetch), Some(raft)) = (&mut message.body, node.raft)
-        {
-            fetch.after = raft.last_index();
         }
         let is_snapshot = matches!(message.body, RaftBody::SnapshotChunk(_));
         if !is_snapshot && !matches!(message.body, RaftBody::Append(_)) {
@@ -230,22 +215,8 @@ impl SplitBrain {
         let Some(leader) = self.history.leaders.get_mut(&key) else {
             return;
         };
-        if matches!(leader.check, Check::Passed) {
-            self.ask_about_tail(node, name, key);
-        } else if node.now >= leader.ask_at {
+        if !matches!(leader.check, Check::Passed) && node.now >= leader.ask_at {
             leader.ask_at = node.now + ASK_INTERVAL;
-            self.act(Action::Ask(name.clone(), key));
-        }
-    }
-
-    fn ask_about_tail(&mut self, node: &Situation<'_>, name: &Name, key: NodeKey) {
-        let (Some(raft), Some(tail)) = (node.raft, &mut self.history.tail) else {
-            return;
-        };
-        let is_committed = raft.known_committed() >= tail.end.min(raft.last_index());
-        let is_due = tail.asked_at.is_none_or(|at| node.now >= at + ASK_INTERVAL);
-        if raft.leader() == Some(key) && is_committed && is_due {
-            (tail.leader, tail.asked_at) = (key, Some(node.now));
             self.act(Action::Ask(name.clone(), key));
         }
     }
@@ -277,16 +248,6 @@ impl SplitBrain {
             },
             false => Check::Passed,
         };
-        if term >= raft.term() {
-            let has_tail = may_ask && raft.last_index() > raft.known_committed().max(Index(1));
-            let is_chained = matches!(&message.body, RaftBody::Append(append) if append.checksum.is_some())
-                && raft.checksum_at(raft.last_index()).is_some();
-            self.history.tail = (has_tail && !is_chained).then(|| Tail {
-                leader: key,
-                end: raft.last_index(),
-                asked_at: None,
-            });
-        }
         if term < raft.term() && matches!(check, Check::Open { .. }) {
             self.others.suspect(name, key, Sign::Frame, node.now);
         }
@@ -308,13 +269,10 @@ impl SplitBrain {
         leaders.insert(key, leader);
     }
 
-    /// Our last entry that may have been acknowledged, or the end of the tail that the node with this key is to compare.
+    /// Our last entry that may have been acknowledged, as a question to the node with this key.
     pub(super) fn committed_mark(&self, node: &Situation<'_>, to: NodeKey) -> Option<Committed> {
         let raft = node.raft?;
-        let tail = self.history.tail.as_ref();
-        let tail = tail.filter(|tail| tail.leader == to && tail.end > raft.first_index());
-        let committed = raft.possibly_acknowledged();
-        let index = tail.map_or(committed, |tail| tail.end.min(committed));
+        let index = raft.possibly_acknowledged();
         let entries = (index - raft.first_index()).min(CHECKED_ENTRIES);
         Some(Committed {
             position: raft.position_at(index)?,
@@ -390,8 +348,6 @@ impl SplitBrain {
         (key, incarnation): (NodeKey, Incarnation),
         hello: &Hello,
     ) {
-        let was_asked = |tail: &mut Tail| tail.leader == key && tail.asked_at.is_some();
-        self.history.tail.take_if(was_asked);
         let Some(leader) = self.history.leader((key, incarnation)) else {
             return;
         };
@@ -401,27 +357,20 @@ impl SplitBrain {
         else {
             return;
         };
-        match &hello.report {
-            Some(report) if !report.has_compared => {
-                if report.leads && last_writer.is_none() {
-                    self.ask_for_last_writer(node, from, key);
-                }
+        let Some(report) = &hello.report else { return };
+        if !report.has_compared {
+            if report.leads && last_writer.is_none() {
+                self.ask_for_last_writer(node, from, key);
             }
-            // An older build compares nothing.
-            _ => {
-                let held = std::mem::take(held);
-                leader.check = Check::Passed;
-                leader.term = hello
-                    .report
-                    .as_ref()
-                    .map_or(leader.term, |report| report.term);
-                for message in held {
-                    self.act(Action::Consensus(raft::Input::Message {
-                        from: key,
-                        message,
-                    }));
-                }
-            }
+            return;
+        }
+        let held = std::mem::take(held);
+        (leader.check, leader.term) = (Check::Passed, report.term);
+        for message in held {
+            self.act(Action::Consensus(raft::Input::Message {
+                from: key,
+                message,
+            }));
         }
     }
 

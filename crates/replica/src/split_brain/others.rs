@@ -115,9 +115,6 @@ pub(crate) struct ForeignClusterState {
     pub(super) rank: Rank,
     /// Whether the foreign node stores user keys.
     pub(super) has_keys: bool,
-    /// Its hellos have no report.
-    pub(super) is_older_build: bool,
-    pub(super) needs_no_echo: bool,
     pub(super) report: Report,
 }
 
@@ -211,8 +208,7 @@ impl Others {
 
     /// Whether every foreign node has echoed this bid, or follows a leader that has.
     pub(super) fn all_echo(&self, bid: u64) -> bool {
-        let echoes =
-            |state: &ForeignClusterState| state.needs_no_echo || state.report.echo == Some(bid);
+        let echoes = |state: &ForeignClusterState| state.report.echo == Some(bid);
         self.all()
             .all(|(_, _, state)| match self.leader_of(state.cluster) {
                 Some((_, leader)) if state.report.is_led => echoes(leader),
@@ -228,7 +224,7 @@ impl Others {
     /// Whether a foreign node has bid, or would lead without an echo.
     pub(super) fn may_go_on(&self) -> bool {
         let mut states = self.all().map(|(.., state)| state);
-        states.any(|it| it.report.bid.is_some() || it.is_older_build || it.is_fork)
+        states.any(|it| it.report.bid.is_some() || it.is_fork)
     }
 
     /// Whether every foreign node, or its leader, has said after this time that it would have to listen before it leads.
@@ -491,8 +487,6 @@ mod tests {
             is_fork: false,
             is_deliberate: false,
             rank: Rank::FIRST_BY_NAME,
-            is_older_build: false,
-            needs_no_echo: false,
             report: Report {
                 leads: true,
                 is_led: true,

@@ -30,8 +30,6 @@ enum Rule {
     /// A cluster without a leader makes no other one yield.
     Leaderless,
     Recovered,
-    /// An older build yields only by ending, which it cannot do with keys of users.
-    OlderBuild,
     /// Intact nodes do not follow an old image, and it often knows fewer members than they do.
     Followers,
     /// Of two clusters of `elect` without keys, one may work at once, and the other would have to wait.
@@ -68,8 +66,6 @@ impl Rank {
 #[derive(Clone, Default)]
 pub(super) struct Credentials {
     pub(super) is_led: bool,
-    /// Its hellos have no report.
-    pub(super) is_older_build: bool,
     pub(super) keys: Option<KeysReport>,
     pub(super) pair_token_floor: Option<u64>,
     pub(super) pairings: Option<u64>,
@@ -101,7 +97,6 @@ impl Credentials {
             .is_some_and(|standing| standing.is_free_of_keys);
         Credentials {
             is_led: report.is_led,
-            is_older_build: hello.report.is_none(),
             keys: report.keys,
             pair_token_floor: report.token_floor,
             pairings: report.pairings,
@@ -154,8 +149,6 @@ pub(super) fn rank(ours: &Credentials, theirs: &Credentials, is_fork: bool) -> R
     }
     let only_if = |applies: bool, order: Ordering| if applies { order } else { Ordering::Equal };
     let followers = |of: &Credentials| (of.active_members, of.members);
-    // An older build ranks by keys and founders alone, and both sides are to come to one result.
-    let is_current = !theirs.is_older_build;
     let by_name = match is_fork {
         true => theirs.leader.cmp(&ours.leader),
         false => theirs.founder.cmp(&ours.founder),
@@ -173,23 +166,16 @@ pub(super) fn rank(ours: &Credentials, theirs: &Credentials, is_fork: bool) -> R
                 .cmp(&theirs.is_recovered_from_other),
         ),
         (
-            Rule::OlderBuild,
-            only_if(!is_current && theirs.must_stay, Ordering::Less),
-        ),
-        (
             Rule::Followers,
             only_if(is_fork, followers(ours).cmp(&followers(theirs))),
         ),
         (Rule::MayWork, by_work),
         (
             Rule::KnowsFounder,
-            only_if(is_current, ours.knows_founder.cmp(&theirs.knows_founder)),
+            ours.knows_founder.cmp(&theirs.knows_founder),
         ),
         (Rule::MustStay, ours.must_stay.cmp(&theirs.must_stay)),
-        (
-            Rule::Seniority,
-            only_if(is_current, ours.seniority().cmp(&theirs.seniority())),
-        ),
+        (Rule::Seniority, ours.seniority().cmp(&theirs.seniority())),
     ];
     let decisive = rules.into_iter().find(|(_, order)| order.is_ne());
     let (rule, order) = decisive.unwrap_or((Rule::FounderName, by_name));
@@ -249,9 +235,6 @@ mod tests {
             Some(Ordering::Equal)
         );
         assert_eq!(rank(&ours, &theirs, false), Rank::FIRST_BY_NAME);
-        theirs.is_older_build = true;
-        let Rank { order, rule } = rank(&ours, &theirs, false);
-        assert_eq!((order, rule), (Ordering::Less, Rule::OlderBuild));
         theirs.is_led = false;
         let Rank { order, rule } = rank(&ours, &theirs, false);
         assert_eq!((order, rule), (Ordering::Greater, Rule::Leaderless));

@@ -49,7 +49,7 @@ const CONFIRMED_AFTER: Duration = Duration::from_secs(3);
 /// For how long the comparison with one cluster stands against those with a third: it is asked twice meanwhile.
 const STANDS_FOR: Duration = Duration::from_secs(12);
 
-/// How long the other cluster gets to raise its tokens. It cannot while one of its members runs an older build.
+/// How long the other cluster gets to raise its tokens.
 const TOKENS_AWAITED: Duration = Duration::from_secs(30);
 
 /// How soon to try again where something was written meanwhile.
@@ -143,7 +143,7 @@ impl SplitBrain {
         let (Some(ours), Holds::Formed(theirs)) = (node.formation, &hello.holds) else {
             return;
         };
-        // A witness does not know it. An older build does not say it either, and an operator has to choose.
+        // A witness does not know whether its cluster has keys.
         let Some(standing) = hello.standing else {
             return;
         };
@@ -245,7 +245,7 @@ impl SplitBrain {
         let bookkeeping = BOOKKEEPING.map(|key| KeyRange::Key(key.into()));
         let records = [&records[..], &bookkeeping].concat();
         let is_record = |key: &Bytes| records.iter().any(|range| range.contains(key));
-        if !leads || node.is_mixed || !holds_only_presence_and(node.store, is_record) {
+        if !leads || !holds_only_presence_and(node.store, is_record) {
             return;
         }
         if self.awaits_tokens(node, ready_since) {

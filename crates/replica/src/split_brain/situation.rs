@@ -55,10 +55,6 @@ pub(crate) struct Situation<'a> {
     pub(crate) applied_term: Term,
     /// How many commands are appended at the end of this step.
     pub(crate) queued_proposals: u64,
-    /// A member that is online cannot read the entry that retires a cluster.
-    pub(crate) is_mixed: bool,
-    /// There is a floor of tokens, and all members that are online can apply it.
-    pub(crate) can_raise_tokens: bool,
     /// For a node of a pair: the floor of tokens that an operator's take-over has set, or 0.
     pub(crate) pair_skipped_tokens: Option<u64>,
     /// The node has `--take-over-after` or `refound`, and joins its peer anew when that has taken over.

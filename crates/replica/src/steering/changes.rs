@@ -51,8 +51,6 @@ impl Steering {
         }
         let resolved = if self.membership.answered.contains(&request) {
             Err(cx.members_answer())
-        } else if let Some(why) = cx.older_build() {
-            Err(Answer::NotYet(why))
         } else {
             self.resolve(cx, facts, roll_call, change)
         };
@@ -107,9 +105,6 @@ impl Steering {
                         )));
                     }
                     if !configuration.is_member(key) {
-                        if let Some(why) = cx.older_build_of(key) {
-                            return Err(Answer::NotYet(why));
-                        }
                         let witness = *witness;
                         if is_started_as_witness(cx, key) != witness {
                             return Err(Answer::Refused(match witness {
@@ -208,7 +203,7 @@ impl Steering {
                     "the leader itself is to go, and no other voter is there that could lead",
                 ),
                 Some(to) => {
-                    actions.extend(self.hand_over(cx, to, TransferReason::Removal));
+                    actions.extend(self.hand_over(to, TransferReason::Removal));
                     not_yet("the leader itself is to go and hands over first")
                 }
             },

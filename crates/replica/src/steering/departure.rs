@@ -87,8 +87,7 @@ impl Steering {
     ) -> VotePassing {
         let is_voter = cx.is_voter(cx.endpoint.key);
         let is_heard = !cx.live.is_empty() && cx.is_led();
-        if !(cx.grows() || facts.is_in_pair) || !is_voter || !is_heard || cx.older_build().is_some()
-        {
+        if !(cx.grows() || facts.is_in_pair) || !is_voter || !is_heard {
             return VotePassing::Done;
         }
         let answered = own_request_has_ended(cx);
@@ -206,7 +205,7 @@ impl Steering {
             return VotePassing::Waiting(None);
         }
         if let Some(to) = self.successor_at_stop(cx) {
-            return VotePassing::Waiting(self.hand_over(cx, to, TransferReason::ShutDown));
+            return VotePassing::Waiting(self.hand_over(to, TransferReason::ShutDown));
         }
         let Some(raft) = &cx.raft else {
             return VotePassing::Done;

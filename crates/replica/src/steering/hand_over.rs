@@ -176,7 +176,7 @@ impl Steering {
         match successor.filter(|(_, at)| *at <= cx.now) {
             // Only an exclusive leader can release its lease, so handing over any earlier would restart the wait.
             Some((key, _)) if cx.is_voter(key) && awaits_lease(cx, facts) => None,
-            Some((key, _)) if cx.is_voter(key) => self.hand_over(cx, key, reason),
+            Some((key, _)) if cx.is_voter(key) => self.hand_over(key, reason),
             Some((key, _)) => self.give_vote(cx, key),
             None => self.move_vote_by_metric(cx, facts, plan),
         }
@@ -324,9 +324,10 @@ impl Steering {
         facts: Facts,
         plan: HandOver,
     ) -> Option<(NodeKey, Time)> {
-        // No older build follows clear changes, so a program that does is assumed to have none among its nodes.
-        let may_be_older = self.hand_over.predecessor.is_some() && self.hand_over.history.is_none();
-        if !self.own_rank(cx).is_set() && may_be_older {
+        // A node without a metric keeps a lead that it was given, unless it follows clear changes.
+        let keeps_given_lead =
+            self.hand_over.predecessor.is_some() && self.hand_over.history.is_none();
+        if !self.own_rank(cx).is_set() && keeps_given_lead {
             return None;
         }
         let raft = cx.raft.as_ref()?;

@@ -16,7 +16,7 @@ impl Steering {
         facts: Facts,
         roll_call: &RollCall,
     ) -> Option<Action> {
-        if cx.role() != Some(Role::Leader) || cx.older_build().is_some() {
+        if cx.role() != Some(Role::Leader) {
             let needs_leader = has_online_partner(cx) || self.is_scaling_down(cx, facts);
             if self.is_taking_over(cx) || (!cx.is_led() && needs_leader) {
                 // Only a leader can take this node's vote.
@@ -59,7 +59,7 @@ impl Steering {
             return None;
         }
         if let Some(to) = self.successor_at_stop(cx).filter(|_| !is_pending) {
-            return self.hand_over(cx, to, TransferReason::ShutDown);
+            return self.hand_over(to, TransferReason::ShutDown);
         }
         if let VotePassing::Waiting(action) = self.pass_vote_on(cx, facts, roll_call) {
             return action;
@@ -99,7 +99,7 @@ impl Steering {
     /// Whether the leader of a cluster that grows has stopped in favour of this node, which does not lead yet.
     fn is_taking_over(&self, cx: &Context) -> bool {
         let is_asked = cx.role() == Some(Role::Candidate) && self.hand_over.predecessor().is_some();
-        is_asked && cx.grows() && cx.older_build().is_none()
+        is_asked && cx.grows()
     }
 
     /// Moves on to passing the vote once another node leads, or the time for a transfer is up.

@@ -154,7 +154,6 @@ impl Steering {
             && could_take_vote(cx, raft, key)
             && !self.is_stopping(cx, key)
             && !facts.owes_token_floor
-            && cx.older_build().is_none()
     }
 
     /// Promotes a learner in the place of another voter. A sole voter keeps its vote until it has handed over.

@@ -16,7 +16,7 @@ use protocol::name::{Metric, Name};
 use protocol::wire::Problem;
 use raft::Time;
 
-use crate::context::{Context, WITNESS};
+use crate::context::Context;
 use crate::presence::{ActiveNode, Interest, OBSERVER, Offers};
 use crate::steering::Steering;
 use crate::trouble::Trouble;
@@ -150,8 +150,6 @@ impl Steering {
         }
         let preference = &self.preference;
         let is_due = |since| preference.lacks_work || !cx.leads() || cx.now >= since + START_GRACE;
-        // `prefers_workers` is false while a voter predates interests, as that would mistake the reserved metric for an
-        // ordinary one.
         let lacks_work = preference.prefers_workers
             && preference
                 .outdone_by
@@ -191,30 +189,13 @@ impl Steering {
             can_work(node.metric, cx.presence.interest(&node.name))
         });
         let has_worker = can_work(cx.metric, self.interest()) || self.preference.worker.is_some();
-        let prefers_workers = has_worker && !self.has_older_voter(cx);
+        let prefers_workers = has_worker && self.interest() != Interest::Unknown;
         if std::mem::replace(&mut self.preference.prefers_workers, prefers_workers)
             != prefers_workers
         {
             self.preference.since = cx.now;
             cx.outdated.rank = true;
         }
-    }
-
-    /// Whether a voter does not know of interests. It would keep handing the lead to an idle node.
-    fn has_older_voter(&self, cx: &Context) -> bool {
-        let voters = cx
-            .raft
-            .iter()
-            .flat_map(|raft| raft.configuration().voters.values());
-        self.interest() == Interest::Unknown
-            || voters
-                .filter_map(|name| cx.presence.get(name.as_str()))
-                .any(|node| {
-                    cx.presence.interest(&node.name) == Interest::Unknown
-                        && node.role != WITNESS
-                        && cx.is_voter(node.key)
-                        && cx.presence.has_spoken(node.key, Some(node.name.as_str()))
-                })
     }
 
     /// The trouble of a leader that keeps another node from working.

@@ -79,9 +79,6 @@ impl Steering {
         if transfer.from.as_ref().is_some_and(|from| *from != me) {
             return Err(Answer::Transferred(me));
         }
-        if let Some(why) = cx.older_build() {
-            return Err(Answer::NotYet(why));
-        }
         let to = match transfer.to.as_deref() {
             None => self.best_successor(cx).ok_or_else(|| {
                 Answer::NotYet("no other voter is there that could lead".to_owned())
@@ -95,14 +92,9 @@ impl Steering {
         }
     }
 
-    /// Starts a transfer to `to`, unless one is under way or a member runs an older build.
-    pub(crate) fn hand_over(
-        &mut self,
-        cx: &Context,
-        to: NodeKey,
-        reason: TransferReason,
-    ) -> Option<Action> {
-        if self.transfers.under_way.is_some() || cx.older_build().is_some() {
+    /// Starts a transfer to `to`, unless one is under way.
+    pub(crate) fn hand_over(&mut self, to: NodeKey, reason: TransferReason) -> Option<Action> {
+        if self.transfers.under_way.is_some() {
             return None;
         }
         self.transfers.under_way = Some((to, Vec::new()));

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use protocol::channel::frame::{Header, VERSION};
+use protocol::channel::frame::Header;
 use protocol::wire::{Answer, Operation, Write};
 
 use super::world::{World, cluster_key, name};
@@ -118,7 +118,7 @@ fn frames_of_a_forgotten_client_are_refused() {
         if leaves {
             visitor.step(&mut world, ClientInput::Leave);
         }
-        let header = Header::parse(&visitor.said[0].payload, VERSION).unwrap();
+        let header = Header::parse(&visitor.said[0].payload).unwrap();
         for wait in [0, 1, 9, 10, 15, 50, 60] {
             world.run(wait * SECOND);
             for said in &visitor.said {

@@ -211,7 +211,6 @@ fn an_idle_node_leads_only_while_no_other_has_work() {
         ("a", Interest::Idle, "a"),
         ("c", Interest::Working, "c"),
         ("b", Interest::Watching, "b"),
-        ("b", Interest::Unknown, "a"),
         ("b", Interest::Idle, "c"),
         ("a", Interest::Working, "a"),
         ("a", Interest::Cancelled, "a"),

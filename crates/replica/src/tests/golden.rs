@@ -1,18 +1,15 @@
 //! The bytes on the wire, pinned: what today's build writes is what stands in `testdata`, and it
 //! reads that back.
 //!
-//! `frames-v1` holds what builds wrote that knew no newer frame version; nothing writes there any
-//! more. `frames-v2` holds everything as it is written where all speak version 2.
-//! `UPDATE_GOLDEN=1 cargo test -p mqraft-replica golden` writes the latter anew, before a release only.
+//! Each folder holds the frames that were added with its version. They are sealed with the version that their release
+//! gave them, which 0.6.0 still does. `UPDATE_GOLDEN=1 cargo test -p mqraft-replica golden` rewrites all but `frames-v1`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::Duration;
 
 use bytes::Bytes;
-use protocol::channel::frame::{
-    Destination, FrameError, HEADER, Header, OLDEST, Opener, Sealer, USUAL, VERSION,
-};
+use protocol::channel::frame::{Destination, HEADER, Header, OLDEST, Opener, Sealer};
 use protocol::channel::keys::{ClusterId, Incarnation, KeyRing, hex, hex_decode};
 use protocol::channel::link::Session;
 use protocol::channel::speaker::Speaker;
@@ -242,7 +239,7 @@ fn handshake_without_parts() -> Body {
     Body::Handshake(Handshake {
         challenge: Some(u64::MAX),
         echo: Some(u64::MAX - 1),
-        speaks: Some(USUAL),
+        speaks: Some(SECOND),
         takes: None,
         leaving: false,
         several: false,
@@ -258,7 +255,7 @@ fn handshake_with_parts() -> Body {
     Body::Handshake(Handshake {
         challenge: Some(u64::MAX),
         echo: Some(u64::MAX - 1),
-        speaks: Some(USUAL),
+        speaks: Some(SECOND),
         takes: Some(20_480),
         leaving: false,
         several: false,
@@ -274,7 +271,7 @@ fn handshake_of_this_build() -> Body {
     Body::Handshake(Handshake {
         challenge: Some(u64::MAX),
         echo: Some(u64::MAX - 1),
-        speaks: Some(USUAL),
+        speaks: Some(SECOND),
         takes: Some(20_480),
         leaving: false,
         several: true,
@@ -841,13 +838,11 @@ fn rings() -> [(&'static str, KeyRing); 2] {
     ]
 }
 
-/// The version in which a body is written where all speak the newest: in the lobby, where that is
-/// not known, the oldest that has it.
-fn written_in(body: &Body) -> u8 {
-    match is_lobby(body) {
-        true => body.version(),
-        false => USUAL,
-    }
+/// The version in the header of a pinned frame, or today's if there is none yet.
+fn sealed_in(folder: u8, label: &str, body: &Body) -> u8 {
+    let pinned = std::fs::read_to_string(file(folder, label)).unwrap_or_default();
+    let frame = pinned.lines().find_map(|it| it.strip_prefix("keyed "));
+    frame.map_or(body.version(), |it| hex_decode(it).expect("hexadecimal")[0])
 }
 
 fn seal(ring: &KeyRing, version: u8, body: &Body) -> Bytes {
@@ -870,7 +865,7 @@ fn file(version: u8, name: &str) -> PathBuf {
 fn pinned_in(name: &str) -> u8 {
     match file(OLDEST, name).exists() {
         true => OLDEST,
-        false => USUAL,
+        false => SECOND,
     }
 }
 
@@ -904,7 +899,8 @@ fn compare(version: u8, name: &str, lines: &[(&str, Vec<u8>)]) -> Vec<(String, V
 }
 
 /// Writes a body in a version as it is pinned, and reads back what is pinned.
-fn assert_pinned(version: u8, sealed_in: u8, label: &str, body: &Body) {
+fn assert_pinned(version: u8, label: &str, body: &Body) {
+    let sealed_in = sealed_in(version, label, body);
     let mut lines = vec![("body", to_vec(body))];
     for (mode, ring) in rings() {
         lines.push((mode, seal(&ring, sealed_in, body).to_vec()));
@@ -915,7 +911,7 @@ fn assert_pinned(version: u8, sealed_in: u8, label: &str, body: &Body) {
     for ((mode, ring), (pinned_mode, frame)) in rings().iter().zip(&pinned[1..]) {
         assert_eq!(mode, pinned_mode);
         let frame = Bytes::copy_from_slice(frame);
-        let header = Header::parse(&frame, VERSION).unwrap();
+        let header = Header::parse(&frame).unwrap();
         assert_eq!(header.version, sealed_in, "{label}");
         assert_eq!(header.cluster, cluster(body), "{label}");
         assert_eq!(
@@ -939,15 +935,17 @@ fn frames() {
     let mut seen = BTreeSet::new();
     for (label, body) in bodies() {
         seen.insert(variant(&body));
-        assert_pinned(USUAL, written_in(&body), label, &body);
+        assert_pinned(SECOND, label, &body);
     }
     assert_eq!(seen.len(), VARIANTS, "one frame of each: {seen:?}");
 }
 
+/// The frame version that added leases, watches and changes of members.
+const SECOND: u8 = 2;
+
 /// The frame version that added pairs, replicas and the entry that raises tokens.
 const THIRD: u8 = 3;
 
-/// What an older build must not take for something else is of version 3; what it may skip is of any.
 #[test]
 fn frames_of_a_pair() {
     let pairing = Body::Pairing(Pairing {
@@ -968,18 +966,16 @@ fn frames_of_a_pair() {
         tiebreaker: Some(Tiebreaker::Fence as u8),
         ..Handshake::default()
     };
-    for (label, version, body) in [
-        ("pairing", THIRD, pairing),
-        ("take-over", THIRD, take_over),
+    for (label, body) in [
+        ("pairing", pairing),
+        ("take-over", take_over),
         (
             "status-of-a-pair",
-            OLDEST,
             Body::Status(node_status(), Some(status), None, None, None, None),
         ),
-        ("handshake-of-a-pair", OLDEST, Body::Handshake(handshake)),
+        ("handshake-of-a-pair", Body::Handshake(handshake)),
     ] {
-        assert_eq!(body.version(), version, "{label}");
-        assert_pinned(THIRD, version, label, &body);
+        assert_pinned(THIRD, label, &body);
     }
 }
 
@@ -1003,11 +999,10 @@ fn frames_of_replicas() {
         Body::BackingReply(reply),
         Body::BackingRelease(sent_at),
     ] {
-        assert_pinned(THIRD, THIRD, &variant(&body), &body);
+        assert_pinned(THIRD, &variant(&body), &body);
     }
 }
 
-/// The rank is an added field, which older releases skip.
 #[test]
 fn a_duplicate_with_a_rank() {
     let rank = protocol::wire::DuplicateRank {
@@ -1020,11 +1015,9 @@ fn a_duplicate_with_a_rank() {
         stood: true,
         rank: Some(rank),
     });
-    assert_eq!(body.version(), USUAL);
-    assert_pinned(THIRD, USUAL, "twin-with-rank", &body);
+    assert_pinned(THIRD, "twin-with-rank", &body);
 }
 
-/// Both are added fields, which any version may skip.
 #[test]
 fn frames_about_direct_paths() {
     let handshake = Body::Handshake(Handshake {
@@ -1043,12 +1036,10 @@ fn frames_about_direct_paths() {
         ("handshake-with-addresses", handshake),
         ("status-with-direct-paths", status),
     ] {
-        assert_eq!(body.version(), OLDEST, "{label}");
-        assert_pinned(THIRD, OLDEST, label, &body);
+        assert_pinned(THIRD, label, &body);
     }
 }
 
-/// The report is an added field, which any version may skip.
 #[test]
 fn a_status_with_a_report() {
     let path = crate::Path {
@@ -1076,11 +1067,9 @@ fn a_status_with_a_report() {
         None,
         None,
     );
-    assert_eq!(body.version(), OLDEST);
-    assert_pinned(THIRD, OLDEST, "status-with-report", &body);
+    assert_pinned(THIRD, "status-with-report", &body);
 }
 
-/// Version 3 has one more entry. A report may be skipped, so a hello with one is of any version.
 #[test]
 fn frames_about_other_clusters() {
     let command = own_command(RequestNumber(1), Write::raise_tokens(7));
@@ -1095,8 +1084,7 @@ fn frames_about_other_clusters() {
         body: raft::message::Body::Fetched(fetched),
     };
     let raise = Body::Consensus(message, None);
-    assert_eq!(raise.version(), THIRD);
-    assert_pinned(THIRD, THIRD, "raise-tokens", &raise);
+    assert_pinned(THIRD, "raise-tokens", &raise);
 
     let mut body = hello(Holds::Nothing);
     if let Body::Hello(hello) = &mut body {
@@ -1133,11 +1121,10 @@ fn frames_about_other_clusters() {
             forked_from: Some([9; 16].into()),
         }));
     }
-    assert_eq!(body.version(), OLDEST);
-    assert_pinned(THIRD, OLDEST, "hello-report", &body);
+    assert_pinned(THIRD, "hello-report", &body);
 }
 
-/// Older releases would skip the tag and grant another id, so it raises the version.
+/// Release 0.6.0 would skip the tag and grant another id, so it raises the version.
 #[test]
 fn a_grant_with_a_tag() {
     let (number, grant) = (RequestNumber(1), Write::Grant { ttl_ms: 5_000 });
@@ -1145,17 +1132,15 @@ fn a_grant_with_a_tag() {
         command::tagged_command(ClientId(2), number, None, None, grant, Some(0x0012_3456));
     let body = append(vec![Payload::Command(command)]);
     assert_eq!(body.version(), 4);
-    assert_pinned(4, 4, "append-tagged-grant", &body);
+    assert_pinned(4, "append-tagged-grant", &body);
 }
 
-/// Older releases skip a checksum, so it raises no version.
 #[test]
 fn frames_with_checksums() {
     let checksum = Some(raft::Checksum(0x0102_0304));
     let mut bodies: BTreeMap<&str, Body> = bodies().into_iter().collect();
     for label in ["heartbeat", "heartbeat-to-answer", "fetched-entries"] {
         let body = bodies.get_mut(label).expect("an example");
-        let version = body.version();
         let Body::Consensus(message, _) = body else {
             panic!("{label}")
         };
@@ -1164,13 +1149,11 @@ fn frames_with_checksums() {
             Raft::Fetched(Fetched::Entries(fetched)) => fetched.checksum = checksum,
             other => panic!("{other:?}"),
         }
-        assert_eq!(body.version(), version);
-        assert_pinned(THIRD, version, &format!("{label}-checksum"), body);
+        assert_pinned(THIRD, &format!("{label}-checksum"), body);
     }
 }
 
-/// To a node that speaks version 1 alone, what it knows is still written byte for byte as its own build wrote
-/// it; and every frame that it wrote is read.
+/// The bodies of the first release have kept their bytes.
 #[test]
 fn frames_of_version_1_are_written_and_read() {
     let bodies: BTreeMap<&str, Body> = bodies().into_iter().collect();
@@ -1179,8 +1162,7 @@ fn frames_of_version_1_are_written_and_read() {
         let path = entry.expect("a file").path();
         let label = path.file_stem().and_then(|stem| stem.to_str()).unwrap();
         if let Some(body) = bodies.get(label) {
-            assert_eq!(body.version(), OLDEST, "{label}");
-            assert_pinned(OLDEST, OLDEST, label, body);
+            assert_pinned(OLDEST, label, body);
             read += 1;
         }
     }
@@ -1189,37 +1171,12 @@ fn frames_of_version_1_are_written_and_read() {
     assert_eq!((read, files), (40, 46), "none was removed, none added");
 }
 
-/// What version 1 cannot say needs version 2, and nothing else does: of what was not pinned for
-/// version 1, the rest are fields that its readers skip.
+/// Release 0.6.0 reads every frame without a lease tag, and all releases read those that reveal their version.
 #[test]
-fn what_is_new_needs_the_new_version() {
-    let skippable = [
-        "acknowledge-clock",
-        "handshake-leaving",
-        "handshake-several",
-        "handshake-speaks",
-        "handshake-takes",
-        "heartbeat-to-answer",
-        "hello-expecting",
-        "status-keys",
-        "status-trouble",
-    ];
+fn frames_have_version_3_except_handshakes_and_status_requests() {
     for (label, body) in bodies() {
-        let is_old = file(OLDEST, label).exists() || skippable.contains(&label);
-        assert_eq!(body.version() == OLDEST, is_old, "{label}");
-    }
-}
-
-/// A process that speaks version 1 alone refuses frames of version 2, and says why.
-#[test]
-fn version_1_alone_refuses_version_2() {
-    for (label, body) in bodies() {
-        let frame = seal(&KeyRing::insecure(), written_in(&body), &body);
-        let parsed = Header::parse(&frame, OLDEST);
-        match written_in(&body) {
-            OLDEST => assert!(parsed.is_ok(), "{label}"),
-            newer => assert_eq!(parsed, Err(FrameError::Version(newer, OLDEST)), "{label}"),
-        }
+        let is_for_all = matches!(body, Body::Handshake(_) | Body::StatusRequest);
+        assert_eq!(body.version(), if is_for_all { 1 } else { 3 }, "{label}");
     }
 }
 
@@ -1314,7 +1271,7 @@ fn records() {
         (store.applied(), store.revision(), store.digest())
     );
     assert!(first.iter().eq(store.iter()));
-    let pinned = compare(USUAL, "state", &[("store", store.snapshot().to_vec())]);
+    let pinned = compare(SECOND, "state", &[("store", store.snapshot().to_vec())]);
     let restored = Store::restore(&pinned[0].1).unwrap();
     assert_eq!(restored.snapshot(), store.snapshot());
     let meta = SavedMeta {
@@ -1509,7 +1466,7 @@ fn the_documented_overhead_is_the_pinned_one() {
     let docs = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("testdata/README.md");
     let docs = std::fs::read_to_string(docs).expect("testdata/README.md");
     for (label, body) in bodies() {
-        let sizes = rings().map(|(_, ring)| seal(&ring, USUAL, &body).len());
+        let sizes = rings().map(|(_, ring)| seal(&ring, SECOND, &body).len());
         let row = format!(
             "| `{label}` | {} | {} | {} |",
             to_vec(&body).len(),

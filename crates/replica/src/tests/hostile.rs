@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use protocol::channel::frame::{FrameError, MAX_FRAME, VERSION};
+use protocol::channel::frame::{FrameError, MAX_FRAME};
 use protocol::channel::keys::{Incarnation, KeyRing};
 use protocol::channel::link::{Link, Session};
 use protocol::channel::peers::{MAX_KEPT_TOTAL, MAX_PEERS};
@@ -59,11 +59,11 @@ fn garbage_is_refused() {
         let cases: &[(&[u8], FrameError)] = &[
             (b"", FrameError::Truncated),
             (b"\x01", FrameError::Truncated),
-            (b"{\"v\":1}", FrameError::Version(b'{', VERSION)),
-            (b"7:a:0", FrameError::Version(b'7', VERSION)),
-            (&[5; 100], FrameError::Version(5, VERSION)),
+            (b"{\"v\":1}", FrameError::Version(b'{')),
+            (b"7:a:0", FrameError::Version(b'7')),
+            (&[5; 100], FrameError::Version(5)),
             (&[1; 100], FrameError::ForeignCluster),
-            (&[0; 100], FrameError::Version(0, VERSION)),
+            (&[0; 100], FrameError::Version(0)),
             (&[1; MAX_FRAME + 1], FrameError::Oversize),
             (&[b'x'; 1 << 20], FrameError::Oversize),
         ];

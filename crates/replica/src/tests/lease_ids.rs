@@ -1,11 +1,12 @@
 //! Lease ids differ between the histories of a cluster, and all its nodes agree on them during an upgrade.
 
+use protocol::wire::command::has_lease_tag;
 use protocol::wire::{Answer, Operation, Write};
 use raft::{Durable, NodeKey};
 
 use super::plant::SECOND;
 use super::world::{World, name};
-use crate::{Config, LeaseId, VERSION, misleads_older_builds};
+use crate::{Config, LeaseId, VERSION};
 
 /// The newest frame version of release 0.6.
 const UNTAGGED: u8 = 3;
@@ -30,7 +31,7 @@ fn grants_tagged(world: &mut World, nodes: &[&str]) -> bool {
 }
 
 fn restart_with(world: &mut World, who: &str, frame_version: u8) {
-    world.nodes.get_mut(who).unwrap().config.frame_version = frame_version;
+    world.speaks.insert(name(who), frame_version);
     world.restart(who);
     world.run(3 * SECOND);
 }
@@ -59,17 +60,17 @@ fn an_image_and_its_original_grant_different_ids_at_the_same_index() {
 #[test]
 fn ids_are_tagged_only_after_the_last_upgrade() {
     let all = ["a", "b", "c"];
-    let mut world = World::with(&all, |voter, key, voters| Config {
-        frame_version: UNTAGGED,
-        ..Config::new(voter, key, name("plant"), voters)
-    });
+    let mut world = World::formed(&all);
+    for who in all {
+        restart_with(&mut world, who, UNTAGGED);
+    }
     for who in all {
         assert!(!grants_tagged(&mut world, &all), "before {who}");
-        assert!(!misleads_older_builds(&world.node(who).durable.entries));
+        assert!(!has_lease_tag(&world.node(who).durable.entries));
         restart_with(&mut world, who, VERSION);
     }
     assert!(grants_tagged(&mut world, &all));
-    assert!(misleads_older_builds(&world.node("a").durable.entries));
+    assert!(has_lease_tag(&world.node("a").durable.entries));
 }
 
 #[test]
@@ -84,15 +85,43 @@ fn an_older_member_that_was_offline_for_a_while_can_follow() {
     assert!(!grants_tagged(&mut world, &all));
 }
 
+/// The upgraded processes have never heard the member, so they cannot know its release.
+#[test]
+fn an_older_member_that_missed_the_upgrade_can_follow() {
+    let all = ["a", "b", "c"];
+    let mut world = World::formed(&all);
+    world.kill("c");
+    for who in ["a", "b"] {
+        restart_with(&mut world, who, VERSION);
+    }
+    assert!(!grants_tagged(&mut world, &["a", "b"]));
+    restart_with(&mut world, "c", UNTAGGED);
+    assert!(!grants_tagged(&mut world, &all));
+    restart_with(&mut world, "c", VERSION);
+    assert!(grants_tagged(&mut world, &all));
+}
+
+#[test]
+fn after_the_first_tag_an_offline_member_is_not_waited_for() {
+    let mut world = World::formed(&["a", "b", "c"]);
+    let revoke = Operation::Write(Write::Revoke(grant(&mut world, "a")));
+    world.ask("a", revoke, SECOND).expect("a leader");
+    world.kill("c");
+    for who in ["a", "b"] {
+        restart_with(&mut world, who, VERSION);
+    }
+    assert!(grants_tagged(&mut world, &["a", "b"]));
+}
+
 #[test]
 fn an_older_observer_can_follow_a_leader_that_has_just_restarted() {
     let mut world = World::formed(&["a"]);
     let observer = Config {
         name: name("z"),
         key: NodeKey(99),
-        frame_version: UNTAGGED,
         ..world.node("a").config.clone()
     };
+    world.speaks.insert(name("z"), UNTAGGED);
     world.start(observer, None, Durable::default());
     world.run(3 * SECOND);
     world.restart("a");

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use protocol::channel::frame::{FrameError, Header, VERSION};
+use protocol::channel::frame::{FrameError, Header};
 use protocol::channel::keys::ClusterId;
 use protocol::wire::{Operation, Transfer, Write};
 use raft::{Durable, NodeKey, Time};
@@ -339,7 +339,7 @@ fn a_cluster_alone_says_nothing_in_the_lobby() {
         levels.next() == levels.next()
     };
     let in_lobby = |frame: &&crate::Publish| {
-        Header::parse(&frame.payload, VERSION).is_ok_and(|header| header.cluster == lobby)
+        Header::parse(&frame.payload).is_ok_and(|header| header.cluster == lobby)
     };
     assert!(frames.len() > 200, "heartbeats and their answers");
     let (own, others): (Vec<_>, Vec<_>) =
@@ -411,7 +411,7 @@ fn is_duplicate(what: &Trouble) -> bool {
 fn consensus_frames(world: &World, after: usize) -> usize {
     let lobby = ClusterId::new("raft/plant", None);
     let of_cluster = |frame: &&crate::Publish| {
-        Header::parse(&frame.payload, VERSION).is_ok_and(|header| header.cluster != lobby)
+        Header::parse(&frame.payload).is_ok_and(|header| header.cluster != lobby)
     };
     world.captured.iter().skip(after).filter(of_cluster).count()
 }

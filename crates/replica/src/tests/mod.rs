@@ -68,7 +68,7 @@ mod tasks;
 mod throttle;
 mod tokens;
 mod twin;
-mod versions;
+mod upgrades;
 mod voters;
 mod watches;
 mod witness;

@@ -253,23 +253,6 @@ fn one_new_disk_of_three_waits_for_the_other_voters() {
     plant.sole_runner();
 }
 
-/// A member that could not apply the floor would have other revisions than the rest.
-#[test]
-fn tokens_are_not_raised_beside_a_member_of_an_older_build() {
-    let mut plant = Plant::open_to(2, &["a", "b", "c"]);
-    plant.put("a", "door");
-    let mut plant = boot_only_newcomer(plant, "a");
-    let mut older = plant.disk("c");
-    older.config.frame_version = 2;
-    plant.boot_from(older);
-    plant.boot("b");
-    plant.run(40 * SECOND);
-    assert_eq!(plant.running().len(), 1);
-    let store = |who| plant.world.node(who).replica.store();
-    assert_eq!(store("b").token_floor(), 0);
-    assert_eq!(store("b").digest(), store("c").digest());
-}
-
 #[test]
 fn the_leader_that_goes_on_has_a_term_above_both() {
     let mut sites = Sites::apart();

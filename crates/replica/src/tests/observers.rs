@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use protocol::channel::frame::{Destination, Header, Opener, VERSION};
+use protocol::channel::frame::{Destination, Header, Opener};
 use protocol::channel::keys::KeyRing;
 use protocol::topic::{Topic, Topics};
 use protocol::wire::{Body, Operation, Write, from_slice};
@@ -22,7 +22,7 @@ fn consensus(
     topics: &Topics,
     publish: &Publish,
 ) -> Option<(Name, Option<Name>, Raft)> {
-    let header = Header::parse(&publish.payload, VERSION).ok()?;
+    let header = Header::parse(&publish.payload).ok()?;
     let (from, to) = match topics.parse(&publish.topic)? {
         Topic::Broadcast { from } => (from, None),
         Topic::Unicast { to, from } => (from, Some(to)),

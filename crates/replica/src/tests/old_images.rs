@@ -7,17 +7,11 @@ use testsize::sample;
 use super::auto::voters;
 use super::plant::{Disk, Plant, SECOND};
 use super::world::{HOP, name};
-use crate::{Input, VERSION};
-
-/// A node that is kept at this frame version has no chained checksum, like an older release.
-const UNCHAINED: u8 = 2;
+use crate::Input;
 
 /// The founder's image from when it was alone, and the machines `others` that joined after it.
 fn grown(others: &[&str], image_has_keys: bool, restarts: u32) -> (Plant, Disk) {
-    grow(Plant::of(&["a"]), others, image_has_keys, restarts)
-}
-
-fn grow(mut plant: Plant, others: &[&str], image_has_keys: bool, restarts: u32) -> (Plant, Disk) {
+    let mut plant = Plant::of(&["a"]);
     if image_has_keys {
         plant.put("a", "old");
     }
@@ -207,37 +201,34 @@ fn a_pair_keeps_the_one_key_that_was_written_after_the_image() {
 /// The image leads the term of the intact node's last entry, so its appends fit, and its answer is lost.
 #[test]
 fn no_entry_of_an_old_image_is_taken_before_it_has_answered() {
-    for version in sample(1, [VERSION, UNCHAINED]) {
-        let (mut plant, mut image) = grow(Plant::open_to(version, &["a"]), &["b"], false, 1);
-        image.config.frame_version = version;
-        let kept = plant.disk("b").durable.entries;
-        plant.cut_power();
-        plant.boot_from(image);
-        plant.stop_programs();
-        plant.run(3 * SECOND);
-        let last = kept.last().expect("entries");
-        assert_eq!(plant.world.node("a").replica.term(), last.term);
-        plant.world.loses_lobby = true;
-        plant.boot("b");
-        plant.run(SECOND);
-        while plant.world.node("a").replica.status().last_index <= last.index.0 + 1 {
-            let put = Operation::Write(Write::put("position", "v"));
-            plant.world.ask("a", put, SECOND).expect("it leads alone");
-        }
-        plant.run(SECOND);
-        assert_eq!(plant.trouble("b"), "", "it has no answer");
-        assert_eq!(plant.disk("b").durable.entries, kept);
-        plant.world.loses_lobby = false;
-        plant.run(3 * SECOND);
-        assert_eq!(plant.disk("b").durable.entries, kept);
-        assert!(plant.trouble("b").contains("put back from an old copy"));
+    let (mut plant, image) = grown(&["b"], false, 1);
+    let kept = plant.disk("b").durable.entries;
+    plant.cut_power();
+    plant.boot_from(image);
+    plant.stop_programs();
+    plant.run(3 * SECOND);
+    let last = kept.last().expect("entries");
+    assert_eq!(plant.world.node("a").replica.term(), last.term);
+    plant.world.loses_lobby = true;
+    plant.boot("b");
+    plant.run(SECOND);
+    while plant.world.node("a").replica.status().last_index <= last.index.0 + 1 {
+        let put = Operation::Write(Write::put("position", "v"));
+        plant.world.ask("a", put, SECOND).expect("it leads alone");
     }
+    plant.run(SECOND);
+    assert_eq!(plant.trouble("b"), "", "it has no answer");
+    assert_eq!(plant.disk("b").durable.entries, kept);
+    plant.world.loses_lobby = false;
+    plant.run(3 * SECOND);
+    assert_eq!(plant.disk("b").durable.entries, kept);
+    assert!(plant.trouble("b").contains("put back from an old copy"));
 }
 
 /// The image of `a` helps to elect two leaders of one term. `c` keeps entries of the first, not known to be committed,
-/// and the second has written so many others. Then `c` starts with this frame version.
-fn with_two_leaders_in_a_term(writes: usize, version: u8) -> Plant {
-    let mut plant = Plant::open_to(version, &["a", "b", "c"]);
+/// and the second has written so many others. Then `c` starts.
+fn with_two_leaders_in_a_term(writes: usize) -> Plant {
+    let mut plant = Plant::of(&["a", "b", "c"]);
     plant.put("a", "common");
     plant.cut_power();
     let image = plant.disk("a");
@@ -257,7 +248,6 @@ fn with_two_leaders_in_a_term(writes: usize, version: u8) -> Plant {
     assert_eq!(terms[0], terms[1]);
     let mut disk = plant.disk("c");
     disk.durable.hard_state.committed = committed;
-    disk.config.frame_version = version;
     plant.boot_from(disk);
     plant.stop_programs();
     plant.run(5 * SECOND);
@@ -265,42 +255,26 @@ fn with_two_leaders_in_a_term(writes: usize, version: u8) -> Plant {
 }
 
 #[test]
-fn an_uncommitted_entry_of_a_second_leader_is_noticed() {
-    for writes in [3, 200] {
-        let mut plant = with_two_leaders_in_a_term(writes, UNCHAINED);
-        let trouble = plant.trouble("c");
-        assert!(
-            trouble.contains("put back from an old copy"),
-            "{writes}: {trouble}"
-        );
-        plant.put("a", "after");
-        assert!(plant.holds("b", "after") && !plant.holds("c", "after"));
-    }
-}
-
-#[test]
 fn no_new_node_fetches_the_entry_of_a_second_leader() {
-    for version in sample(1, [VERSION, UNCHAINED]) {
-        let mut plant = with_two_leaders_in_a_term(3, version);
-        for who in ["d", "e", "f", "g"] {
-            let disk = plant.empty_disk(who, |_| ());
-            plant.boot_from(disk);
-        }
-        plant.stop_programs();
-        plant.run(20 * SECOND);
-        for who in ["d", "e", "f", "g"] {
-            assert!(
-                plant.holds(who, "door") && !plant.holds(who, "lost"),
-                "{who}"
-            );
-        }
+    let mut plant = with_two_leaders_in_a_term(3);
+    for who in ["d", "e", "f", "g"] {
+        let disk = plant.empty_disk(who, |_| ());
+        plant.boot_from(disk);
+    }
+    plant.stop_programs();
+    plant.run(20 * SECOND);
+    for who in ["d", "e", "f", "g"] {
+        assert!(
+            plant.holds(who, "door") && !plant.holds(who, "lost"),
+            "{who}"
+        );
     }
 }
 
 #[test]
 fn an_entry_of_a_second_leader_is_never_applied() {
     for writes in sample(1, [3, 200]) {
-        let mut plant = with_two_leaders_in_a_term(writes, VERSION);
+        let mut plant = with_two_leaders_in_a_term(writes);
         // Neither its own restart nor another leader makes it follow.
         for restarted in [&[][..], &["c"], &["a", "b"]] {
             for who in restarted {
@@ -325,9 +299,9 @@ fn an_entry_of_a_second_leader_is_never_applied() {
     }
 }
 
-/// Each node in turn misses so much that it needs a snapshot, also from a leader without checksums.
+/// Each node in turn misses so much that it needs a snapshot.
 #[test]
-fn witnesses_snapshots_and_older_nodes_raise_no_alarm() {
+fn witnesses_and_snapshots_raise_no_alarm() {
     let mut plant = Plant::empty();
     let all = ["a", "b", "w"];
     for who in all {
@@ -335,7 +309,6 @@ fn witnesses_snapshots_and_older_nodes_raise_no_alarm() {
             config.bounds.log_bytes = 500;
             config.raft.trailing_entries = 0;
             config.witness = who == "w";
-            config.frame_version = if who == "b" { UNCHAINED } else { VERSION };
         });
         plant.boot_from(disk);
     }

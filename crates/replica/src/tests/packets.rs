@@ -2,25 +2,20 @@
 
 use std::time::Duration;
 
-use protocol::channel::frame::{HEADER, OLDEST, VERSION};
-use protocol::wire::{Answer, Operation, RequestError, Write};
+use protocol::channel::frame::HEADER;
+use protocol::channel::keys::KeyRing;
+use protocol::wire::{Answer, Operation, Write};
 
 use super::world::{World, name};
-use crate::{Config, Input};
+use crate::Input;
 
 const LIMIT: usize = 8_192;
 
 const SHORT: Duration = Duration::from_secs(2);
 
-/// Voters a, b and c, of which b is reached by packets of up to [`LIMIT`]; `old` know no parts.
-fn limited(old: &[&str]) -> World {
-    let mut world = World::with(&["a", "b", "c"], |voter, key, voters| Config {
-        frame_version: match old.contains(&voter.as_str()) {
-            true => OLDEST,
-            false => VERSION,
-        },
-        ..Config::new(voter, key, name("plant"), voters)
-    });
+/// Voters a, b and c, of which b is reached by packets of up to [`LIMIT`].
+fn limited() -> World {
+    let mut world = World::of("raft", "plant", &["a", "b", "c"], KeyRing::insecure());
     world.step(&name("b"), vec![Input::PacketLimit(LIMIT)]);
     world.run(Duration::from_secs(2));
     world.captured.clear();
@@ -42,7 +37,7 @@ fn packets(world: &mut World) -> (usize, usize) {
 
 #[test]
 fn what_a_leader_says_reaches_every_member() {
-    let mut world = limited(&[]);
+    let mut world = limited();
     let leader = world.leader().expect("it is formed").to_string();
     for _ in 0..20 {
         world.submit(&leader, put(1_000), SHORT);
@@ -58,18 +53,4 @@ fn what_a_leader_says_reaches_every_member() {
     assert!(largest <= LIMIT && parts >= 8, "{parts} of up to {largest}");
     let value = world.node("b").replica.store().get(b"k").value;
     assert_eq!(value.map(|value| value.0.len()), Some(60_000));
-}
-
-#[test]
-fn what_does_not_reach_an_older_member_is_refused() {
-    let mut world = limited(&["c"]);
-    world.step(&name("a"), vec![Input::PacketLimit(LIMIT)]);
-    world.run(Duration::from_secs(1));
-    let refused = world.ask("a", put(60_000), SHORT);
-    let Err(RequestError::Refused(why)) = refused else {
-        panic!("{refused:?}");
-    };
-    assert!(why.starts_with("larger than this broker takes"), "{why}");
-    let done = world.ask("a", put(4_000), SHORT);
-    assert!(matches!(done, Ok(Answer::Written(_))), "{done:?}");
 }

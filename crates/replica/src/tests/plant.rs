@@ -30,8 +30,6 @@ pub(super) struct Plant {
     /// The states that nodes have kept for the operator, in order.
     pub(super) set_aside: Vec<Store>,
     keys: u128,
-    /// The newest frame version of the nodes that start with an empty disk.
-    frame_version: u8,
 }
 
 /// What a node keeps over a power cut.
@@ -105,20 +103,12 @@ impl Plant {
             ttl: 15 * SECOND,
             set_aside: Vec::new(),
             keys: 0,
-            frame_version: crate::VERSION,
         }
     }
 
     /// These machines, started together, with the program running on one.
     pub(super) fn of(names: &[&str]) -> Plant {
-        Plant::open_to(crate::VERSION, names)
-    }
-
-    /// Like [`Plant::of`], but a node can later start on its disk with this frame version, which is at least 2.
-    pub(super) fn open_to(frame_version: u8, names: &[&str]) -> Plant {
         let mut plant = Plant::empty();
-        // Version 4 would close the way back at the program's first lease.
-        plant.frame_version = frame_version.max(3);
         names.iter().for_each(|who| plant.boot_empty(who));
         plant.run(10 * SECOND);
         assert_eq!(plant.running().len(), 1);
@@ -128,7 +118,6 @@ impl Plant {
     pub(super) fn empty_disk(&mut self, who: &str, configure: impl FnOnce(&mut Config)) -> Disk {
         self.keys += 1;
         let mut config = config(who, self.keys);
-        config.frame_version = self.frame_version;
         configure(&mut config);
         Disk {
             config,

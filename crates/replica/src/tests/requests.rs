@@ -2,13 +2,11 @@
 
 use std::time::Duration;
 
-use protocol::state::{Cursor, KeyEvent, KeyRange, Watched};
-use protocol::wire::{Answer, Change, Operation, Reply, RequestError, WatchReply, Write, Written};
+use protocol::wire::{Answer, Change, Operation, Reply, RequestError, Write, Written};
 use raft::{ClientId, NodeKey, RequestNumber, Time};
 
 use super::world::{World, name};
 use crate::client::requests::{Requests, Token};
-use crate::client::watches::ClientWatches;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -48,7 +46,7 @@ fn a_write_that_two_of_a_name_answered_ends_unknown() {
         requests.answered_by(number, &name("a"), NodeKey(key), false);
         assert_eq!(requests.on_reply(reply, now), None);
     };
-    let not_yet = || Answer::NotYet("a node runs an older build".to_owned());
+    let not_yet = || Answer::NotYet("the cluster is not formed".to_owned());
     assert_eq!(requests.due(Time(0)).len(), 1);
     hear(&mut requests, 1, not_yet(), Time(1_000));
     assert_eq!(requests.due(Time(200_000)).len(), 1);
@@ -151,7 +149,7 @@ fn a_write_that_another_leader_may_have_logged_ends_unknown() {
     );
     requests.on_new_leader(Time(1_000));
     assert_eq!(requests.due(Time(1_000)).len(), 1, "to the next");
-    let answer = Answer::NotYet("a node runs an older build".to_owned());
+    let answer = Answer::NotYet("the cluster is not formed".to_owned());
     let reply = Reply::new(ClientId(7), RequestNumber(1), answer);
     assert_eq!(requests.on_reply(reply, Time(2_000)), None);
     let ends = requests.expire(Time(0) + SECOND);
@@ -206,36 +204,6 @@ fn a_write_that_found_no_room_is_withdrawn_where_it_is_in_doubt() {
         };
         assert_eq!(hear(&mut requests, Answer::Written(written)), end);
     }
-}
-
-/// A node of an older build answers a question up to four times. It is asked again at once under the same
-/// mark, which stops it, and what comes once more is not told again.
-#[test]
-fn an_answer_that_an_older_node_repeats_is_told_once() {
-    let (mut watches, range) = (ClientWatches::new(1), KeyRange::Key("k".into()));
-    let answer = || WatchReply {
-        id: 1,
-        from: Cursor::from(1),
-        watched: Watched::Events {
-            events: vec![KeyEvent::Delete {
-                key: "k".into(),
-                revision: 1,
-            }],
-            next: Cursor::from(2),
-        },
-        pushes: false,
-    };
-    assert_eq!(
-        watches.ask(Token(1), range.clone(), Cursor::from(1), Time(0)),
-        None
-    );
-    assert_eq!(watches.due(Time(0)).0.len(), 1);
-    assert_eq!(watches.on_reply(answer(), Time(0)).len(), 1);
-    assert_eq!(watches.ask(Token(2), range, Cursor::from(2), Time(1)), None);
-    let (asked, _) = watches.due(Time(1));
-    assert_eq!((asked[0].id, asked[0].from), (1, Cursor::from(2)));
-    assert_eq!(watches.on_reply(answer(), Time(1)), []);
-    assert_eq!(watches.due(Time(1)), (Vec::new(), false));
 }
 
 /// While there is no leader there is no node to send a write to, however often it is due. What was never sent

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use protocol::channel::frame::VERSION;
 use raft::Settings;
 use testsize::sample;
 
@@ -232,31 +231,6 @@ fn a_new_node_listens_again_after_it_has_heard_a_leader_that_does_not_answer() {
     stall(&mut fleet, &["a"], 60 * SECOND);
     fleet.run(7);
     assert_eq!(fleet.leaders(), ["z"]);
-}
-
-#[test]
-fn the_lease_is_short_while_an_older_release_is_online() {
-    let mut fleet = settled(
-        |config| {
-            elect(config);
-            config.frame_version = if config.name.as_str() == "z" {
-                2
-            } else {
-                VERSION
-            };
-        },
-        3,
-        80,
-    );
-    fleet.start("z");
-    fleet.run(3);
-    assert_eq!(lease(&fleet), SECOND);
-    assert_eq!(
-        reasons(&fleet).last(),
-        Some(&LeaseReason::OlderRelease("z".to_owned()))
-    );
-    outlasts_stall(&mut fleet, &["a", "b", "c"], 2 * SECOND);
-    assert_eq!(lease(&fleet), SECOND);
 }
 
 #[test]

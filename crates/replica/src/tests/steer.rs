@@ -141,8 +141,7 @@ fn a_metric_that_is_set_beats_none() {
     assert_eq!(leader(&world), first);
 }
 
-/// An older build takes no metric for 0, and gives the lead to a node that has none. It is not given back as
-/// long as that node is there, else the two would pass it to and fro.
+/// A node without a metric does not hand the lead back to the process that gave it.
 #[test]
 fn a_lead_that_was_given_is_kept() {
     let mut world = formed(|_| {});

@@ -67,6 +67,8 @@ pub(super) struct World {
     pub(super) loses_every: u32,
     /// The first node of each pair hears nothing of the second.
     pub(super) deaf_to: Vec<(&'static str, &'static str)>,
+    /// The frame version that these nodes announce from their next start on, in place of this build's.
+    pub(super) speaks: BTreeMap<Name, u8>,
     /// What the broker retained when it split.
     retained_at_split: BTreeMap<String, Bytes>,
     /// How many there were.
@@ -167,6 +169,7 @@ impl World {
             loses_lobby: false,
             loses_every: 0,
             deaf_to: Vec::new(),
+            speaks: BTreeMap::new(),
             retained_at_split: BTreeMap::new(),
             unicasts: 0,
             queue: VecDeque::new(),
@@ -215,8 +218,11 @@ impl World {
         seed[31] ^= high;
         let who = config.name.clone();
         let held = formation.as_deref();
-        let replica =
+        let mut replica =
             Replica::new(config.clone(), held, durable.clone(), seed, self.now).expect("starts");
+        if let Some(speaks) = self.speaks.get(&who) {
+            replica.endpoint_mut().speaks = *speaks;
+        }
         // A restart is a new process.
         config.bequest = crate::Bequest::default();
         let node = Node {
@@ -398,10 +404,7 @@ impl World {
         let is_unicast = publish.topic.contains("/rpc/") && !publish.topic.contains("/rpc/all/");
         let root = publish.topic.split("/rpc/").next().unwrap_or_default();
         let is_lobby = |header: Header| header.cluster == ClusterId::new(root, None);
-        if self.loses_lobby
-            && is_unicast
-            && Header::parse(&publish.payload, VERSION).is_ok_and(is_lobby)
-        {
+        if self.loses_lobby && is_unicast && Header::parse(&publish.payload).is_ok_and(is_lobby) {
             return true;
         }
         self.unicasts += u32::from(is_unicast);
@@ -684,7 +687,14 @@ impl World {
             false,
             holds,
         );
-        member.hello = Some(lobby.hello(false));
+        let report = protocol::wire::Report {
+            has_compared: true,
+            ..Default::default()
+        };
+        member.hello = Some(Hello {
+            report: Some(Box::new(report)),
+            ..lobby.hello(false)
+        });
         member.endpoint.broadcast_in_lobby(&Body::StatusRequest);
         let out = member.endpoint.take_out();
         self.member = Some(member);
@@ -711,13 +721,9 @@ impl World {
 
     /// The member seals any bytes at all, in the formed cluster, to one node.
     pub(super) fn say_bytes(&mut self, to: &str, bytes: &[u8]) -> Outcome {
-        self.say_bytes_in(VERSION, to, bytes)
-    }
-
-    pub(super) fn say_bytes_in(&mut self, version: u8, to: &str, bytes: &[u8]) -> Outcome {
         let formation = self.formation();
         let member = self.member.as_mut().expect("a member");
-        let publish = member.seal(&formation, version, to, bytes);
+        let publish = member.seal(&formation, VERSION, to, bytes);
         self.inject(to, &publish.topic, &publish.payload)
     }
 }
@@ -770,7 +776,7 @@ impl Member {
         // Draws a sequence number that is not used otherwise.
         self.endpoint.broadcast_in_lobby(&Body::Probe);
         let drawn = self.endpoint.take_out().swap_remove(0);
-        let sequence = Header::parse(&drawn.payload, VERSION).unwrap().sequence;
+        let sequence = Header::parse(&drawn.payload).unwrap().sequence;
         let Endpoint {
             name: from,
             key,

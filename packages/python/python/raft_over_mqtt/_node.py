@@ -249,7 +249,6 @@ class RaftNode(State):
         heartbeat_interval: float | None = None,
         hand_over: bool | HandOver | None = None,
         autopilot: int | None = None,
-        frame_version: int | None = None,
         witness: bool | None = None,
         legacy: str | None = None,
         home_assistant: str | None = None,

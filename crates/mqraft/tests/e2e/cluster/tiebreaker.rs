@@ -36,7 +36,6 @@ fn settings_that_cannot_work_are_refused() {
         ("--tiebreaker brocker", "is `broker` or `none`"),
         ("--tiebreaker broker --fence true", "--fence"),
         ("--fence=", "fence"),
-        ("--fence true --frame-version 2", "needs frame version 3"),
     ];
     for (flags, words) in cases {
         bench

@@ -274,26 +274,3 @@ fn the_hardware_record_of_a_release_admits_only_its_machine() {
         bench.run_ok(&patient("put door shut --config gw-1/mqraft.toml"));
     }
 }
-
-/// The advice of CHANGELOG.md, "Before you upgrade", for keeping the way back open.
-#[test]
-fn the_directories_of_releases_take_frame_version_2_and_refuse_1() {
-    for recorded in sample(2, RELEASES.map(recording)) {
-        let bench = Bench::start();
-        let cluster = fs::read_to_string(recorded.join("cluster.txt")).expect("a name");
-        let (url, key) = (bench.url(), recorded.join("cluster.key"));
-        let flags = format!(
-            "--broker {url} --cluster {cluster} --key-file {}",
-            key.display()
-        );
-        let _nodes = ["a", "b"].map(|id| {
-            restore(&recorded.join(id), &bench.path(id));
-            let node = format!("node --id {id} --data-dir {id} {flags} --frame-version");
-            bench
-                .run(&format!("{node} 1"))
-                .expect_failure(2, "newer than frame version 1");
-            bench.process(&format!("{node} 2"))
-        });
-        bench.run_ok(&patient(&format!("put after yes {flags}")));
-    }
-}

@@ -1,9 +1,9 @@
-//! Tests a rolling upgrade from the last release, a downgrade and a second upgrade, under load.
+//! Tests a rolling upgrade from the last release under load, and the way back before its last step.
 //!
 //! ```text
 //!  writer (library) ───────┐            ┌── gw-1   released ─▶ today's ─▶ released ─▶ today's
-//!  panel (JSON requests) ──┼── broker ──┼── gw-2            the same, one after the other
-//!  commands of both ───────┘            └── gw-3
+//!  panel (JSON requests) ──┼── broker ──┼── gw-2   the same, one after the other
+//!  commands of both ───────┘            └── gw-3   released ────────────────────────▶ today's
 //! ```
 //!
 //! `.ci/campaign upgrades` builds the released program and runs these tests.
@@ -52,6 +52,10 @@ enum Build {
 }
 
 use Build::{Released, Todays};
+
+/// The build that is installed in each round, and on how many machines. The way back is open until the last one has
+/// today's.
+const ROUNDS: [(Build, usize); 3] = [(Todays, 2), (Released, 2), (Todays, 3)];
 
 /// Three voters, and both programs.
 struct Site {
@@ -169,6 +173,28 @@ impl Site {
         longest
     }
 
+    /// Ends a node, and starts this build on its data directory.
+    fn restart(&mut self, number: usize, build: Build) {
+        self.nodes[number].expect_exit_on(Signal::TERM, 0);
+        self.nodes[number] = self.start_node(build, NODES[number]);
+        self.nodes[number].expect_log("rejoined cluster");
+    }
+
+    /// Waits until all nodes have applied the same entries, with the same result.
+    fn await_agreement(&self) {
+        let agree = || {
+            let applied = self.applied();
+            applied.len() == NODES.len() && BTreeSet::from_iter(applied.values()).len() == 1
+        };
+        eventually!(agree, "{:?}", self.applied());
+    }
+
+    /// Whether a lease that the released command takes has a tagged id, which has 16 digits.
+    fn grants_tagged(&self) -> bool {
+        let granted = self.run(Released, "lease grant 60s --timeout 30s");
+        granted.expect_exit(0).stdout.trim().len() == 16
+    }
+
     /// How much each node that answers has applied, and the digest of that.
     fn applied(&self) -> BTreeMap<String, (u64, u64)> {
         let statuses = self.run(Todays, "status -o json").expect_exit(0).json();
@@ -212,12 +238,7 @@ impl Site {
         } = load;
         let (written, counted) = (writer.stop(), panel.stop());
         println!("{written} writes and {counted} JSON requests, none failed");
-        let agree = || {
-            let applied: BTreeSet<_> = self.applied().into_values().collect();
-            applied.len() == 1
-        };
-        eventually!(agree, "{:?}", self.applied());
-        assert_eq!(self.applied().len(), NODES.len());
+        self.await_agreement();
 
         let list = async |client: Client| {
             let prefix = |prefix: &'static str| KeyRange::Prefix(prefix.into());
@@ -274,9 +295,9 @@ fn released_nodes_are_replaced_under_load_and_come_back() {
     let load = site.put_under_load();
     let mut longest = Duration::ZERO;
     site.try_commands();
-    for build in [Todays, Released, Todays] {
+    for (build, count) in ROUNDS {
         site.outgrow_the_logs();
-        for number in 0..NODES.len() {
+        for number in 0..count {
             longest = longest.max(site.replace(number, build, &load));
             site.try_commands();
         }
@@ -285,7 +306,51 @@ fn released_nodes_are_replaced_under_load_and_come_back() {
     println!("longest write: {longest:.1?}");
 }
 
-/// Two gateways and a witness are upgraded one after the other, and taken back. The program moves between the builds,
+#[test]
+#[ignore = "needs the released program: .ci/campaign upgrades"]
+fn a_released_member_that_missed_the_upgrade_keeps_the_way_back_open() {
+    let mut site = Site::start(released_program());
+    site.await_agreement();
+    site.nodes[2].expect_exit_on(Signal::TERM, 0);
+    site.restart(0, Todays);
+    site.restart(1, Todays);
+    assert!(!site.grants_tagged());
+    site.try_commands();
+
+    site.nodes[2] = site.start_node(Released, NODES[2]);
+    site.await_agreement();
+    site.run(Todays, "transfer gw-3").expect_exit(0);
+    site.try_commands();
+
+    site.restart(2, Todays);
+    eventually!(|| site.grants_tagged());
+    site.try_commands();
+    site.await_agreement();
+    site.nodes[0].expect_exit_on(Signal::TERM, 0);
+    let mut refused = site.start_node(Released, NODES[0]);
+    refused.expect_log("format 2");
+    refused.exit_code();
+}
+
+/// The released program imitates its predecessors with `--frame-version`.
+#[test]
+#[ignore = "needs the released program: .ci/campaign upgrades"]
+fn no_node_leads_beside_one_that_is_limited_to_older_frames() {
+    for version in [1, 2] {
+        let bench = Bench::start();
+        let node = |id| format!("node --id {id} --data-dir {id} {}", bench.insecure());
+        let new = bench.process(&format!("{} --voters new", node("new")));
+        bench.await_leader();
+        let words = format!("{} --frame-version {version}", node("old"));
+        let mut old = Process::start(bench.command_of(&released_program(), &words), &bench);
+        new.expect_log("Upgrade through 0.6.0");
+        assert_ne!(bench.ask("put door open --timeout 3s").code, Some(0));
+        old.kill();
+        bench.ask_ok("put door open --timeout 30s");
+    }
+}
+
+/// Two gateways are upgraded and taken back, and then upgraded with their witness. The program moves between the builds,
 /// never runs twice, and its fencing tokens grow.
 #[test]
 #[ignore = "needs the released program: .ci/campaign upgrades"]
@@ -295,8 +360,12 @@ fn a_program_moves_between_released_gateways_and_todays() {
     let mut starts = 1;
     gateways.await_starts(starts, &machines);
     gateways.await_whole(&machines);
-    for build in [todays_program(), &released] {
-        for (number, machine) in Gateways::MACHINES.into_iter().enumerate() {
+    for (build, count) in ROUNDS {
+        let build = match build {
+            Released => &released,
+            Todays => todays_program(),
+        };
+        for (number, machine) in Gateways::MACHINES.into_iter().enumerate().take(count) {
             let old = &mut machines[number];
             old.signal(Signal::TERM);
             old.exit_code();

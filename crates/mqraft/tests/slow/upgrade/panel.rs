@@ -112,8 +112,7 @@ impl Session {
         }
     }
 
-    /// Writes a number in place of the one before. An older build can be asked again only so: it does not
-    /// know a copy of a request.
+    /// Writes a number in place of the one before. After a lost answer, it reads whether that has happened.
     async fn count(&mut self, number: u64) {
         let before = (number > 1).then(|| (number - 1).to_string());
         let number = number.to_string();

@@ -8,6 +8,7 @@ use super::send::is_gathered;
 use super::{Announced, Endpoint};
 use crate::channel::frame::{Destination, FrameError, Header, OLDEST, Opener};
 use crate::channel::keys::{ClusterId, Incarnation};
+use crate::channel::parts::ANY_PACKET;
 use crate::channel::peers::{Echo, Envelope, Received};
 use crate::channel::refused::Refused;
 use crate::name::{CLIENT_PREFIX, Name};
@@ -124,7 +125,7 @@ impl Endpoint {
                 return Err(Refused::Topic);
             }
         };
-        let header = Header::parse(payload, self.newest)?;
+        let header = Header::parse(payload)?;
         let lobby = self.is_lobby(header.cluster)?;
         let ours = (header.node_key, header.incarnation) == (self.key, self.incarnation);
         if ours && *from == self.name {
@@ -143,7 +144,7 @@ impl Endpoint {
             Received::Replayed => Err(Refused::Replayed),
             Received::Fresh(bytes) => {
                 // Read where they stand. Those whose frame came in parts are put together first, below.
-                if let Some(bodies) = several(&bytes).filter(|_| header.version > OLDEST) {
+                if let Some(bodies) = several(&bytes) {
                     return self.each_of(from, &header, lobby, bodies.into_iter());
                 }
                 let mut incoming = self.incoming(from, &header, lobby, &bytes)?;
@@ -198,7 +199,7 @@ impl Endpoint {
             Topic::Roll { to: Some(to), from } if *to == self.name => (from, Destination::One(to)),
             _ => return Err(Refused::Topic),
         };
-        let header = Header::parse(payload, self.newest)?;
+        let header = Header::parse(payload)?;
         if (header.node_key, header.incarnation) == (self.key, self.incarnation) {
             return Ok(None);
         }
@@ -215,14 +216,13 @@ impl Endpoint {
         let is_of_peer = |header: Header| {
             Some(header.cluster) == self.cluster_id() && header.incarnation != self.incarnation
         };
-        matches!(topic, Topic::Broadcast { .. })
-            && Header::parse(payload, self.newest).is_ok_and(is_of_peer)
+        matches!(topic, Topic::Broadcast { .. }) && Header::parse(payload).is_ok_and(is_of_peer)
     }
 
     /// The sender of a frame of another cluster, if it holds our key. It may be long gone.
     pub fn foreign_sender(&self, topic: &Topic, payload: &Bytes) -> Option<(Name, NodeKey)> {
         let (from, _) = frame_ends(topic)?;
-        let header = Header::parse(payload, self.newest).ok()?;
+        let header = Header::parse(payload).ok()?;
         self.check_key(topic, payload).ok()?;
         // The broker may return the frame of `broadcast_as_stranger`.
         (header.incarnation != self.incarnation).then(|| (from.clone(), header.node_key))
@@ -231,7 +231,7 @@ impl Endpoint {
     /// Whether a frame was sealed under our key, of whatever cluster it is.
     pub fn check_key(&self, topic: &Topic, payload: &Bytes) -> Result<(), FrameError> {
         if let Some((from, to)) = frame_ends(topic) {
-            let header = Header::parse(payload, self.newest)?;
+            let header = Header::parse(payload)?;
             Opener::find(&self.ring, &header, from, to, payload)?;
         }
         Ok(())
@@ -260,9 +260,6 @@ impl Endpoint {
         bytes: &[u8],
     ) -> Result<Incoming, Refused> {
         let body: Body = from_slice(bytes).map_err(|_| Refused::Body)?;
-        if body.version() > header.version {
-            return Err(Refused::Body);
-        }
         let (key, incarnation) = (header.node_key, header.incarnation);
         Ok(Incoming {
             from: from.clone(),
@@ -361,14 +358,11 @@ impl Endpoint {
             self.peers.on_leaving(header.node_key);
         }
         if let Some(echo) = handshake.echo {
-            let speaks = handshake.speaks.unwrap_or(OLDEST).max(OLDEST);
             let echo = Echo {
                 echo,
-                speaks,
-                takes: handshake.takes,
-                several: handshake.several,
+                speaks: handshake.speaks.unwrap_or(OLDEST),
+                takes: handshake.takes.unwrap_or(ANY_PACKET as u32),
                 lease_ms: handshake.lease_ms,
-                knows_long_lease: handshake.knows_long_lease,
                 tiebreaker: handshake.tiebreaker,
                 told: self.takes as u32,
             };

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 
 use super::Endpoint;
-use crate::channel::frame::{Destination, OLDEST, SEAL_TAG, Sealer, USUAL};
+use crate::channel::frame::{Destination, SEAL_TAG, Sealer};
 use crate::channel::keys::ClusterId;
 use crate::channel::parts::{self, ANY_PACKET};
 use crate::name::Name;
@@ -12,9 +12,6 @@ use crate::wire::{Body, Handshake, Value, append_to, to_vec};
 
 /// How many bytes of bodies go in one frame where several do.
 pub(super) const TOGETHER: usize = 32 << 10;
-
-/// A node that is kept below this frame version does not say that it knows long leases.
-const LONG_LEASE_VERSION: u8 = 3;
 
 /// How much room for the bodies to come is kept.
 const KEPT_ROOM: usize = 2 * TOGETHER;
@@ -88,17 +85,17 @@ impl Endpoint {
     /// To every node of the formed cluster; nothing before there is one.
     pub fn broadcast(&mut self, body: &Body) {
         let topic = self.broadcast_topic.clone();
-        self.seal_formed(topic, Destination::All, self.broadcast_version, body);
+        self.seal(false, topic, Destination::All, body);
     }
 
     /// To one process of the formed cluster. Questions and answers wait for [`Endpoint::take_out`], so that
     /// those of one step share a frame: the busier a process is, the fewer frames it sends for each.
     pub fn send(&mut self, to: &Name, body: &Body) {
-        if is_gathered(body) && self.newest > OLDEST {
+        if is_gathered(body) {
             if let Some(gathered) = self.gathered.get_mut(to) {
                 return gathered.add(body);
             }
-            if self.peers.takes_several(to) {
+            if self.peers.has_admitted(to) {
                 return drop(self.gathered.insert(to.clone(), Gathered::new(body)));
             }
         }
@@ -120,24 +117,22 @@ impl Endpoint {
         self.send_alone(to, &Body::Several(together));
     }
 
-    /// In a frame of its own, in a version that both speak.
+    /// Sends a body in a frame of its own.
     fn send_alone(&mut self, to: &Name, body: &Body) {
         let topic = self.topics.unicast(to, &self.name);
-        let theirs = self.peers.speaks_as(to).unwrap_or(OLDEST);
-        let version = theirs.min(self.newest).min(USUAL);
         let takes = self.takes as u32;
         let is_least = self.takes < ANY_PACKET;
-        if self.peers.is_to_be_told(to, takes, is_least) && self.newest > OLDEST {
+        if self.peers.is_to_be_told(to, takes, is_least) {
             let news = self.handshake(None, None);
             self.send_in_lobby(to, &news);
         }
-        self.seal_formed(topic, Destination::One(to), version, body);
+        self.seal(false, topic, Destination::One(to), body);
     }
 
     /// To every process in the lobby.
     pub fn broadcast_in_lobby(&mut self, body: &Body) {
         let topic = self.broadcast_topic.clone();
-        self.seal_lobby(topic, Destination::All, body);
+        self.seal(true, topic, Destination::All, body);
     }
 
     /// Broadcasts a frame of a cluster that does not exist. Every release takes it for a sign of another leader.
@@ -153,54 +148,37 @@ impl Endpoint {
     /// To one process in the lobby.
     pub fn send_in_lobby(&mut self, to: &Name, body: &Body) {
         let topic = self.topics.unicast(to, &self.name);
-        self.seal_lobby(topic, Destination::One(to), body);
+        self.seal(true, topic, Destination::One(to), body);
     }
 
     /// A roll call, or the answer to one, to one process or to all.
     pub fn call(&mut self, to: Option<&Name>, body: &Body) {
         let topic = self.topics.roll(to, &self.name);
         let destination = to.map_or(Destination::All, Destination::One);
-        self.seal_lobby(topic, destination, body);
+        self.seal(true, topic, destination, body);
     }
 
-    /// A body that `version` does not have goes in the version that has it. Only peers that do not read that
-    /// version miss it, and their logs say so.
-    fn seal_formed(&mut self, topic: String, to: Destination<'_>, version: u8, body: &Body) {
-        let version = version.max(body.version());
-        if version <= self.newest {
-            self.seal(false, topic, to, version, body);
-        }
-    }
-
-    /// In the lobby the versions of the receivers are not known: a body goes in the oldest that has it.
-    fn seal_lobby(&mut self, topic: String, to: Destination<'_>, body: &Body) {
+    /// Publishes a body in one frame, or in parts if that would be larger than a packet.
+    fn seal(&mut self, lobby: bool, topic: String, to: Destination<'_>, body: &Body) {
         let version = body.version();
-        if version <= self.newest {
-            self.seal(true, topic, to, version, body);
-        }
-    }
-
-    /// In one frame, or in several where one would be larger than a packet and the receiver knows that.
-    fn seal(&mut self, lobby: bool, topic: String, to: Destination<'_>, version: u8, body: &Body) {
         let Some(payload) = self.frame(lobby, to, version, body) else {
             return;
         };
-        let (packet, parts) = self.packet_to(to);
+        let limit = self.packet_to(to);
+        let packet = limit.unwrap_or(self.takes);
         let fits = packet >= ANY_PACKET
             || payload.len() <= parts::payload_room(packet, parts::topic_length(&topic));
-        match (fits, parts) {
-            (false, Some(true)) => {
+        match (fits, limit) {
+            (false, Some(_)) => {
                 let written = Bytes::from(to_vec(body));
                 for part in parts::split(&written, packet, parts::topic_length(&topic)) {
-                    let part = Body::Part(part);
-                    let payload = self.frame(lobby, to, version.max(part.version()), &part);
+                    let payload = self.frame(lobby, to, version, &Body::Part(part));
                     self.publish(topic.clone(), payload);
                 }
             }
             // The receiver's answer makes its limit known. The body is repeated like any lost frame.
             (false, None) if *body != Body::StatusRequest => {
-                let question = self.frame(true, to, OLDEST, &Body::StatusRequest);
-                self.publish(topic, question);
+                self.seal(true, topic, to, &Body::StatusRequest);
             }
             _ => self.publish(topic, Some(payload)),
         }
@@ -244,21 +222,19 @@ impl Endpoint {
         sequence
     }
 
-    /// Says of this process nothing where an older build would say nothing.
     pub(super) fn handshake(&self, challenge: Option<u64>, echo: Option<u64>) -> Body {
-        let is_new = self.newest > OLDEST;
         Body::Handshake(Handshake {
             challenge,
             echo,
-            speaks: is_new.then_some(self.newest),
-            takes: is_new.then_some(self.takes as u32),
+            speaks: Some(self.speaks),
+            takes: Some(self.takes as u32),
             leaving: false,
-            several: is_new,
-            lease_ms: self.lease_ms.filter(|_| is_new),
+            several: true,
+            lease_ms: self.lease_ms,
             tiebreaker: self.tiebreaker,
             addresses: self.addresses.clone(),
             neighbours: self.neighbours.clone(),
-            knows_long_lease: self.newest >= LONG_LEASE_VERSION,
+            knows_long_lease: true,
         })
     }
 

@@ -4,7 +4,7 @@ use raft::Time;
 use super::send::TOGETHER;
 use super::*;
 use crate::channel::refused::Refused;
-use crate::wire::Value;
+use crate::wire::{Body, Value, to_vec};
 
 fn process(node: &str, key: u128, incarnation: u8) -> Endpoint {
     let name = |text| Name::new(text).expect("a name");
@@ -91,7 +91,7 @@ fn met(a: &mut Endpoint, b: &mut Endpoint) {
     }
 }
 
-/// What is asked in one step goes in one frame, unless the receiver is of an older build.
+/// What is asked in one step goes in one frame, as far as it fits.
 #[test]
 fn questions_of_one_step_share_a_frame() {
     let question = |key: Bytes| {
@@ -104,18 +104,13 @@ fn questions_of_one_step_share_a_frame() {
         })
     };
     let large = Bytes::from(vec![b'k'; TOGETHER / 2]);
-    for (speaks, frames) in [(VERSION, 2), (OLDEST, 4)] {
-        let (mut a, mut b) = (process("a", 1, 1), process("b", 2, 2).speaking(speaks));
-        met(&mut a, &mut b);
-        let to = b.name.clone();
-        for key in ["k".into(), "l".into(), large.clone(), large.clone()] {
-            a.send(&to, &question(key));
-        }
-        let told = tell(&mut a, &mut b, 9);
-        assert_eq!(told.len(), frames, "to version {speaks}");
-        let taken: usize = told.into_iter().map(|told| told.expect("taken")).sum();
-        assert_eq!(taken, 4, "by version {speaks}");
+    let (mut a, mut b) = (process("a", 1, 1), process("b", 2, 2));
+    met(&mut a, &mut b);
+    let to = b.name.clone();
+    for key in ["k".into(), "l".into(), large.clone(), large] {
+        a.send(&to, &question(key));
     }
+    assert_eq!(tell(&mut a, &mut b, 9), [Ok(3), Ok(1)]);
 }
 
 /// In a frame of several bodies, one that cannot be read does not affect the others. Only requests,

@@ -53,8 +53,8 @@ const PAUSE: Duration = Duration::from_millis(4);
 /// The most changes that one step copies for local callers. The last caller's batch may exceed it.
 const COPIED: usize = 16_384;
 
-/// A client repeats its request at most this long after an unsolicited position update. An older build does not
-/// acknowledge the update, so its watch must last until then.
+/// A client repeats its request at most this long after an unsolicited position update. Its acknowledgement may be
+/// lost, so the watch must last until then.
 const ASKS_AGAIN: Duration = Duration::from_secs(21);
 
 /// All watches.
@@ -248,8 +248,7 @@ impl Watches {
 
 impl Waiting {
     fn may_be_told_its_place(&self, now: Time) -> bool {
-        let pushes = self.stream.as_ref().is_some_and(Stream::pushes);
-        pushes && self.is_caught_up && now + ASKS_AGAIN < self.until
+        self.stream.is_some() && self.is_caught_up && now + ASKS_AGAIN < self.until
     }
 
     /// Returns the position to continue from, given that the changes up to `seen` were matched with the watches.
@@ -308,11 +307,7 @@ impl WatchServer<'_> {
             return self.watches.wake(&watcher);
         }
         if let Some(refusal) = self.refuse_watch(client, &watcher, &request) {
-            return tell(self.endpoint, &watcher, request.from, refusal, false);
-        }
-        let pushes = request.room.is_some();
-        if !pushes {
-            self.forget_what_is_followed(client, &request);
+            return tell(self.endpoint, &watcher, request.from, refusal);
         }
         let mut place = self.place_of(&watcher, &request);
         // If there are no changes yet, an empty reply tells the client that its watch was accepted.
@@ -321,7 +316,7 @@ impl WatchServer<'_> {
             && events.is_empty()
         {
             place = *next;
-            tell(self.endpoint, &watcher, request.from, quiet, pushes);
+            tell(self.endpoint, &watcher, request.from, quiet);
         }
         let stream = Stream::new(&request, self.now);
         self.wait_for(watcher, request.range, place, until, Some(stream));
@@ -356,30 +351,7 @@ impl WatchServer<'_> {
         let of_it = Watcher::Remote(client.clone(), 0)..=Watcher::Remote(client.clone(), u64::MAX);
         let is_full =
             waiting.len() >= MAX_WATCHES || waiting.range(of_it).count() >= MAX_WATCHES_OF_ONE;
-        if !is_full || waiting.contains_key(watcher) {
-            return None;
-        }
-        // An older build cannot decode `Watched::Refused`.
-        Some(match request.room {
-            Some(_) => full(),
-            None => Watched::Unavailable,
-        })
-    }
-
-    /// Removes the watches that this request continues. An older client acknowledges a reply by requesting the next
-    /// changes under a new id.
-    fn forget_what_is_followed(&mut self, client: &Name, request: &WatchRequest) {
-        let of_it = Watcher::Remote(client.clone(), 0)..=Watcher::Remote(client.clone(), u64::MAX);
-        let is_followed = |waiting: &Waiting| {
-            let stream = waiting.stream.as_ref();
-            waiting.range == request.range
-                && stream.is_some_and(|stream| stream.is_followed_by(request.from))
-        };
-        let told = self.watches.waiting.range(of_it);
-        let told = told.filter(|(_, waiting)| is_followed(waiting));
-        for watcher in told.map(|(watcher, _)| watcher.clone()).collect::<Vec<_>>() {
-            self.watches.remove(&watcher);
-        }
+        (is_full && !waiting.contains_key(watcher)).then(full)
     }
 
     fn wait_for(
@@ -475,16 +447,14 @@ impl WatchServer<'_> {
         let Some(stream) = &mut waiting.stream else {
             return 0;
         };
-        let goes_on = match stream.again_at() {
-            Some(at) if at <= now => stream.go_back(now),
-            _ => Some(waiting.cursor),
-        };
         // A client that still watches asks again by itself.
-        let Some(cursor) = goes_on.filter(|_| now < waiting.until) else {
+        if now >= waiting.until {
             self.watches.remove(watcher);
             return 0;
-        };
-        waiting.cursor = cursor;
+        }
+        if stream.again_at().is_some_and(|at| at <= now) {
+            waiting.cursor = stream.go_back(now);
+        }
         let mut sent = 0;
         let opens_at = loop {
             if let Err(opens_at) = stream.is_open(now) {
@@ -498,7 +468,7 @@ impl WatchServer<'_> {
                     if events.is_empty() {
                         waiting.is_caught_up = true;
                         if std::mem::take(&mut waiting.tells_place) {
-                            tell(self.endpoint, watcher, from, watched, true);
+                            tell(self.endpoint, watcher, from, watched);
                             sent += 1;
                         }
                         break None;
@@ -511,7 +481,7 @@ impl WatchServer<'_> {
                 }
                 Watched::Unavailable | Watched::Refused(_) => break None,
             }
-            tell(self.endpoint, watcher, from, watched, stream.pushes());
+            tell(self.endpoint, watcher, from, watched);
             sent += 1;
         };
         let wakes = [opens_at, stream.again_at(), Some(waiting.until)];
@@ -521,13 +491,13 @@ impl WatchServer<'_> {
     }
 }
 
-fn tell(endpoint: &mut Endpoint, to: &Watcher, from: Cursor, watched: Watched, pushes: bool) {
+fn tell(endpoint: &mut Endpoint, to: &Watcher, from: Cursor, watched: Watched) {
     if let Watcher::Remote(client, id) = to {
         let reply = WatchReply {
             id: *id,
             from,
             watched,
-            pushes,
+            pushes: true,
         };
         endpoint.send(client, &Body::Watched(reply));
     }

@@ -22,9 +22,6 @@ const AGAIN: Duration = Duration::from_millis(400);
 /// The most times that the wait doubles.
 const MAX_DOUBLED: u32 = 3;
 
-/// How often an answer is sent to a client of an older build, which confirms nothing.
-const SENT_TO_OLDER: u32 = 4;
-
 /// The pieces on their way to one client.
 pub(super) struct Stream {
     /// The client has acknowledged everything before this position.
@@ -35,8 +32,8 @@ pub(super) struct Stream {
     /// The position from which unacknowledged pieces are read again. No earlier change is pending for the client.
     read_again: Cursor,
     bytes: usize,
-    /// The most bytes in flight. `None` allows one piece at a time.
-    room: Option<usize>,
+    /// The most bytes in flight.
+    room: usize,
     /// The client's position has left the history. Nothing more is sent until the client reports a new one.
     is_lost: bool,
     sent_at: Time,
@@ -61,7 +58,7 @@ impl Stream {
             in_flight: VecDeque::new(),
             read_again: request.from,
             bytes: 0,
-            room: request.room.map(|room| room as usize),
+            room: request.room.unwrap_or_default() as usize,
             is_lost: false,
             sent_at: now,
             again_at: None,
@@ -83,20 +80,10 @@ impl Stream {
         }
     }
 
-    pub(super) fn pushes(&self) -> bool {
-        self.room.is_some()
-    }
-
-    /// Whether a request for `from` continues after the one piece that was sent to an older client.
-    pub(super) fn is_followed_by(&self, from: Cursor) -> bool {
-        !self.pushes() && !self.in_flight.is_empty() && self.next == from
-    }
-
     /// Checks whether another piece may be sent now. The error holds the time at which it may, or `None` if that needs
     /// an acknowledgement.
     pub(super) fn is_open(&self, now: Time) -> Result<(), Option<Time>> {
-        let room = self.room.unwrap_or(1);
-        if self.is_lost || self.bytes >= room || self.in_flight.len() >= MAX_PIECES {
+        if self.is_lost || self.bytes >= self.room || self.in_flight.len() >= MAX_PIECES {
             return Err(None);
         }
         let gathered = self.sent_at + GATHER;
@@ -130,7 +117,7 @@ impl Stream {
         if from < self.confirmed {
             return; // A newer acknowledgement has overtaken this one.
         }
-        self.room = room.map(|room| room as usize);
+        self.room = room.unwrap_or_default() as usize;
         let progressed = from > self.confirmed;
         self.confirmed = from;
         self.next = self.next.max(from);
@@ -153,17 +140,14 @@ impl Stream {
         self.again_at
     }
 
-    /// Handles a timeout. Returns the position to resend from, or `None` if there have been enough attempts.
-    pub(super) fn go_back(&mut self, now: Time) -> Option<Cursor> {
+    /// Handles a timeout. Returns the position to resend from.
+    pub(super) fn go_back(&mut self, now: Time) -> Cursor {
         self.times += 1;
-        if !self.pushes() && self.times >= SENT_TO_OLDER {
-            return None;
-        }
         self.next = self.confirmed;
         self.is_lost = false;
         self.in_flight.clear();
         self.bytes = 0;
         self.again_at = Some(now + AGAIN.saturating_mul(1 << self.times.min(MAX_DOUBLED)));
-        Some(self.read_again)
+        self.read_again
     }
 }
