@@ -23,9 +23,6 @@ const STATUS_PAUSE: Duration = Duration::from_millis(100);
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How long the start of a node may wait for the topic `leader`.
-const START_TIMEOUT: Duration = Duration::from_secs(10);
-
 const MAX_MESSAGES: usize = 1_024;
 
 /// How many offline nodes keep their statuses, and how many further statuses one new node removes.
@@ -185,13 +182,12 @@ fn offline_node(message: &Incoming, topics: &Topics) -> Option<Name> {
         .then_some(name)
 }
 
-/// Begins to connect and to subscribe. The broker may refuse some of the filters.
 /// Returns the message that the broker retains on the topic `leader`.
 pub(crate) async fn leader_record(endpoint: &Endpoint, topics: &Topics) -> Option<LeaderRecord> {
     let (publisher, mut events) = connect(endpoint, &[&topics.leader()]).await?;
     let reading = async {
         // The broker may be starting too, so a failed attempt is not the end.
-        let mut limit = START_TIMEOUT;
+        let mut limit = CONNECT_TIMEOUT;
         loop {
             match timeout(limit, events.next()).await.ok()?? {
                 Event::Message(message) => return LeaderRecord::parse(&message.payload),
@@ -200,11 +196,12 @@ pub(crate) async fn leader_record(endpoint: &Endpoint, topics: &Topics) -> Optio
             }
         }
     };
-    let record = timeout(START_TIMEOUT, reading).await;
+    let record = timeout(CONNECT_TIMEOUT, reading).await;
     publisher.disconnect().await;
     record.ok()?
 }
 
+/// Begins to connect and to subscribe. The broker may refuse some of the filters.
 async fn connect(endpoint: &Endpoint, filters: &[&str]) -> Option<(Publisher, Events)> {
     let (options, id) = (endpoint.options().await.ok()?, endpoint.client_id().ok()?);
     let (publisher, events) = mqtt::connect(options, move |_| {
