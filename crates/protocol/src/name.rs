@@ -7,7 +7,7 @@ use std::sync::Arc;
 /// The destination in a topic that means every node. No node may have this name.
 pub(crate) const ALL: &str = "all";
 
-/// What the names of clients begin with.
+/// The prefix of all clients' names.
 pub const CLIENT_PREFIX: &str = "client-";
 
 /// The longest name of a node, a cluster or a prefix level, in bytes.

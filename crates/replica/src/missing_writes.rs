@@ -36,7 +36,7 @@ use crate::trouble::Trouble;
 /// How soon the deletion of the record is proposed again if it has not been applied.
 const PROPOSE_AGAIN: Duration = Duration::from_secs(2);
 
-/// What this node knows of writes that its log may lack.
+/// Tracks the evidence of writes that this node's log may lack.
 #[derive(Default)]
 pub(crate) struct KeyGuard {
     /// The last message on the topic `leader`, if it has a signed committed entry.

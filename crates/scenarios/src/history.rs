@@ -129,7 +129,7 @@ impl Fact {
     }
 }
 
-/// What a disk, or the broker's file, holds after an event.
+/// The contents of a disk, or of the broker's file, after an event.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Data {
     Kept,

@@ -41,7 +41,7 @@ pub(crate) struct Finding {
     pub(crate) margin: u64,
 }
 
-/// What the judges say of one run.
+/// The findings and exemptions of one run.
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Judgement {
     pub(crate) findings: Vec<Finding>,

@@ -63,7 +63,7 @@ impl ClusterLog {
                     None => "an operator has allowed it",
                 };
                 let message = format!(
-                    "going on without {peer}: {why}. Until {peer} is back and up to date, there is no failover if this node fails"
+                    "going on without {peer}: {why}. Until another voter is up to date, there is no failover if this node fails"
                 );
                 ("tiebreaker decides", Level::WARN, peer, message)
             }

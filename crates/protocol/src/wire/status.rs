@@ -114,7 +114,7 @@ pub struct NodeReport {
     /// The result of its test of the paths; `None` while the test is running.
     #[n(5)]
     pub paths: Option<Paths>,
-    /// What a take-over would give up, if the node waits for one. [`PairStatus::awaits_operator`] shows further waits.
+    /// The data that a take-over would give up, if the node waits for one. [`PairStatus::awaits_operator`] shows further waits.
     #[n(6)]
     pub at_stake: Option<AtStake>,
 }

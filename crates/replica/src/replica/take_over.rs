@@ -71,7 +71,7 @@ impl Replica {
         }
     }
 
-    /// What an order to take over would give up now, apart from the cases that the status of a pair shows.
+    /// The data that an order to take over would give up now, apart from the cases that the status of a pair shows.
     pub(super) fn at_stake(&self) -> Option<AtStake> {
         if let Some(record) = missing_writes::refusing(&self.cx.store).filter(|_| self.cx.is_led())
         {

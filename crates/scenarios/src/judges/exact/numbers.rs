@@ -9,7 +9,7 @@ use crate::history::{Data, Fact, History, Phase};
 use crate::judges::Court;
 use crate::plan::{Consumer, Event, Filters};
 
-/// What became of the messages of a run.
+/// The outcomes of the messages of a run.
 #[derive(Default)]
 struct Messages {
     /// The time at which each message was published, and first handled.
