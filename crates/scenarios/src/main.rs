@@ -27,11 +27,15 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Parser;
+use mimalloc::MiMalloc;
 
 use crate::isolation::attempt;
 use crate::known::{Known, List};
 use crate::plan::Plan;
 use crate::search::Search;
+
+#[global_allocator]
+static ALLOCATOR: MiMalloc = MiMalloc;
 
 /// Runs whole programs on virtual time, and judges them from outside. Exits with 1 after a finding that is not known,
 /// or if an exemption is needed too often.
