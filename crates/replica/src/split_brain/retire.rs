@@ -19,8 +19,8 @@
 //! them in memory alone.
 //!
 //! A node that finds no leader of its cluster, and has seen no key of users in it, leaves by itself where the
-//! cluster does not need it: it has no vote, or its cluster ended while it was offline, which shows by the
-//! new node keys of the others.
+//! cluster does not need it: it has no vote, its cluster ended while it was offline, which shows by the
+//! new node keys of the others, or the others have gone on with another history.
 
 use std::cmp::Ordering;
 use std::time::Duration;
@@ -160,7 +160,9 @@ impl SplitBrain {
         let outcome = match rank {
             None if node.mode.is_elect() && theirs_may_end && node.is_led => Outcome::Theirs,
             None => Outcome::Neither,
-            Some(rank) if ours_may_end && (!rank.is_first() || node.is_stranded()) => Outcome::Ours,
+            Some(rank) if ours_may_end && (!rank.is_first() || self.is_stranded(node)) => {
+                Outcome::Ours
+            }
             // The other cluster joins none that has no leader.
             Some(rank) if rank.is_first() && theirs_may_end && node.is_led => Outcome::Theirs,
             _ => Outcome::Neither,
@@ -233,7 +235,10 @@ impl SplitBrain {
         let Some(other) = self.gives_way(node).cloned() else {
             return;
         };
-        if node.is_stranded() && self.have_leases_run_out(node) && self.have_claims_run_out(node) {
+        if self.is_stranded(node)
+            && self.have_leases_run_out(node)
+            && self.have_claims_run_out(node)
+        {
             if !self.awaits_tokens(node, ready_since) {
                 self.retire_now(node, other);
             }
@@ -257,6 +262,16 @@ impl SplitBrain {
         let mut actions = Vec::from_iter(records.into_iter().map(state::Action::Delete));
         actions.push(state::Action::put(Bytes::from_static(RETIRED), value));
         self.act(Action::Propose(Write::Own(actions)));
+    }
+
+    /// Whether this node's cluster has no leader and can do without the node. For `elect` without keys, that includes a
+    /// cluster one of whose voters leads another history, as after the majority's disks were restored.
+    fn is_stranded(&self, node: &Situation<'_>) -> bool {
+        let mut others = self.others.all();
+        let has_left_us =
+            others.any(|(_, key, it)| it.is_fork && it.report.leads && node.is_voter(key));
+        node.is_stranded()
+            || has_left_us && node.mode.is_elect() && !node.is_led && !node.cluster_has_keys()
     }
 
     /// Whether the other cluster has yet to raise its tokens, and has time left for that.
