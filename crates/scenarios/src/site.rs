@@ -277,7 +277,12 @@ impl Site {
 
     /// Shuts a displaced machine down for good.
     pub(crate) fn retire(&mut self, index: usize) {
-        self.machines[index].is_retired = true;
+        let machine = &mut self.machines[index];
+        machine.is_retired = true;
+        if machine.node.is_none() && !machine.options.ephemeral {
+            let node = machine.name.clone();
+            self.around.recorder.record(Fact::Removed(node));
+        }
         self.terminate(index);
     }
 
