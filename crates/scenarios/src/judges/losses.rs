@@ -19,7 +19,7 @@ pub(super) struct Loss {
     pub(super) until: u64,
     /// Whether a new cluster has met the old one. One of them then yields, with its writes.
     pub(super) has_two_clusters: bool,
-    /// The machines with the old cluster's keys that a new cluster has yet to meet.
+    /// The machines with the keys of one of the two clusters, which the other has yet to meet.
     absent: BTreeSet<String>,
 }
 
@@ -197,9 +197,16 @@ impl<'a> Site<'a> {
             let announces = machine.disk != Disk::Empty;
             self.broker.has_sign |= announces && !self.plan.broker.retains_nothing;
         }
+        let away = self.absent(time.start);
         for loss in &mut self.losses {
             if connected.iter().any(|it| loss.absent.contains(*it)) {
                 (loss.until, loss.has_two_clusters) = (time.end + LONG, true);
+                // A cluster that runs while the other one is away has met nobody.
+                if settled.iter().any(|it| loss.absent.contains(*it))
+                    && connected.iter().all(|it| loss.absent.contains(*it))
+                {
+                    loss.absent.extend(away.iter().cloned());
+                }
                 loss.absent.retain(|it| !settled.contains(&it.as_str()));
             }
         }

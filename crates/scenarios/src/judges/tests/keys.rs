@@ -218,3 +218,30 @@ fn only_a_meeting_of_two_clusters_excuses_stopped_work_after_a_take_over() {
     assert!(progress(true).is_empty());
     assert_eq!(progress(false).len(), 1);
 }
+
+#[test]
+fn two_clusters_that_run_in_turn_may_lose_writes_only_until_they_have_met() {
+    let after = |write_at: u64| {
+        durable(&[
+            restart("a", Data::Empty),
+            vec![
+                (20_000, Fact::Down("b".into())),
+                (20_000, Fact::Down("c".into())),
+                (22_000, Fact::TakeOver("a".into())),
+                wrote(23_000, 1),
+                (24_000, Fact::Down("a".into())),
+                (25_000, started("b")),
+                (25_000, started("c")),
+                wrote(29_000, 3),
+                wrote(30_000, 4),
+                (62_000, started("a")),
+                wrote(66_000, 5),
+                wrote(67_000, 6),
+                wrote(write_at, 7),
+                read(write_at + 500, 1),
+            ],
+        ])
+    };
+    assert!(after(68_000).is_empty());
+    assert_eq!(after(99_000), ["durable.intact-disks"]);
+}
