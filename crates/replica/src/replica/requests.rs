@@ -78,9 +78,7 @@ impl Replica {
             return Some(Answer::NotLeader(Some(leader.to_string())));
         }
         // The cluster's own records stay available, so that its services can stop in order.
-        let is_contested =
-            self.split_brain.has_foreign_nodes() || self.split_brain.superior().is_some();
-        if is_contested
+        if self.split_brain.may_be_contested()
             && operation.uses_user_keys()
             && let Some(refusal) = self.split_brain.refusal_of_keys(&self.situation())
         {

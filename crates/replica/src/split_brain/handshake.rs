@@ -245,6 +245,14 @@ impl SplitBrain {
         if self.superior().is_some() || may_have_lost {
             return Some(self.not_while_contested());
         }
+        // This node may have yielded to that cluster before its restart, and would then answer with older keys.
+        if let Some(other) = self.others.suspected_stranger(|key| node.is_member(key))
+            && !node.is_free_of_keys()
+        {
+            return Some(Answer::NotYet(format!(
+                "{other} seems to lead another cluster of this name, and has yet to answer"
+            )));
+        }
         if self.handshake.is_outranked {
             return Some(Answer::NotYet(
                 "another cluster of this name takes precedence and may be electing a leader: if this lasts, stop its nodes"

@@ -161,6 +161,11 @@ impl SplitBrain {
         self.others.first().is_some()
     }
 
+    /// Whether this node knows of another cluster, or suspects one.
+    pub(crate) fn may_be_contested(&self) -> bool {
+        self.has_foreign_nodes() || self.others.has_suspects(|_| false) || self.superior().is_some()
+    }
+
     /// Whether the leader of another cluster that stores keys is online.
     pub(crate) fn hears_other_keys(&self) -> bool {
         self.others.leaders().any(|(_, state)| state.has_keys)

@@ -417,6 +417,14 @@ impl Others {
         })
     }
 
+    /// Returns a suspect that is no member, and is still waited for.
+    pub(super) fn suspected_stranger(&self, is_member: impl Fn(NodeKey) -> bool) -> Option<&Name> {
+        let (key, _) = self.suspicions().find(|(key, (_, inquiry))| {
+            !matches!(inquiry, Inquiry::Ignored { .. }) && !is_member(*key)
+        })?;
+        Some(&self.nodes.get(&key)?.name)
+    }
+
     pub(super) fn expire_suspicions(&mut self, now: Time) {
         for (_, other) in &mut self.nodes {
             other.suspicion = match other.suspicion {
