@@ -4,16 +4,19 @@
 //!
 //! 1. **A lease runs from the last heartbeat.** A quorum has heard the round from which a lease counts, and one of its
 //!    members votes in any later election. So each vote says how long ago that voter last heard a leader, and the
-//!    winner waits for one lease from the most recent of these times.
+//!    winner waits for one lease from the most recent of these times. Any quorum of votes will do, so a vote that arrives
+//!    after the election can shorten the wait.
 //! 2. **Its holder can release it.** A leader that was exclusive in an epoch knows that all older leases are over.
 //!    Once its own work has stopped too, it names that epoch. If the winner's log has no newer one, no other leader can
 //!    have made a claim since.
 //!
 //! `spec/Lease.tla` models both.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::id::{Index, LeaseEpoch, Time};
+use crate::configuration::Configuration;
+use crate::id::{Index, LeaseEpoch, NodeKey, Term, Time};
 use crate::raft::{Raft, State};
 
 /// What this node knows of the leases that it has confirmed or held.
@@ -33,6 +36,29 @@ pub(crate) struct EarlierLeases {
     pub(crate) has_voted: bool,
     /// This node takes over without an election, so its log may lack the newest epoch.
     is_taking_over: bool,
+    ballot: Option<Ballot>,
+}
+
+/// The granted votes of this node's last campaign.
+#[derive(Debug)]
+struct Ballot {
+    term: Term,
+    /// The voters and the lease at that time. The winner may change both.
+    configuration: Configuration,
+    /// For each node that has voted, the last time from which a lease that it has confirmed may count.
+    renewed_at: BTreeMap<NodeKey, Time>,
+}
+
+impl Ballot {
+    /// Returns the earliest time at which some quorum that includes `candidate` rules out all earlier leases.
+    fn leases_end(&self, candidate: NodeKey) -> Option<Time> {
+        let is_enough = |at: &Time| {
+            let was_idle = |key| self.renewed_at.get(&key).is_some_and(|it| it <= at);
+            was_idle(candidate) && self.configuration.has_quorum(was_idle)
+        };
+        let earliest = self.renewed_at.values().copied().filter(is_enough).min()?;
+        Some(earliest + self.configuration.settings.lease_wait())
+    }
 }
 
 impl EarlierLeases {
@@ -46,6 +72,7 @@ impl EarlierLeases {
             told_at: None,
             has_voted: false,
             is_taking_over: false,
+            ballot: None,
         }
     }
 
@@ -84,6 +111,7 @@ impl Raft {
     /// overstate it, so it does not count as time since the last heartbeat.
     pub fn on_suspend(&mut self, time: Duration, now: Time) {
         self.earlier_leases.renewed_at = now.min(self.earlier_leases.renewed_at + time);
+        self.earlier_leases.ballot.take_if(|_| !time.is_zero());
     }
 
     /// Must be called before this node stops leading.
@@ -132,6 +160,31 @@ impl Raft {
         self.earlier_leases.renewed_at = self.earlier_leases.renewed_at.max(at);
     }
 
+    /// Begins to record the votes of the term that this node has just entered as a candidate.
+    pub(crate) fn open_ballot(&mut self) {
+        self.earlier_leases.ballot = Some(Ballot {
+            term: self.term(),
+            configuration: self.configuration().clone(),
+            renewed_at: BTreeMap::from([(self.me, self.earlier_leases.renewed_at)]),
+        });
+    }
+
+    /// Records a granted vote. A leader that was elected by a voter which had just restarted waits less with another's.
+    pub(crate) fn record_vote(&mut self, from: NodeKey, micros_ago: u64) {
+        let (term, at) = (self.term(), Time(self.now.0.saturating_sub(micros_ago)));
+        let ballot = self.earlier_leases.ballot.as_mut();
+        let Some(ballot) = ballot.filter(|it| it.term == term && it.configuration.is_voter(from))
+        else {
+            return;
+        };
+        ballot.renewed_at.entry(from).or_insert(at);
+        if let State::Leader(leadership) = &mut self.state
+            && let Some(end) = ballot.leases_end(self.me)
+        {
+            leadership.exclusive_from = leadership.exclusive_from.min(end.max(self.now));
+        }
+    }
+
     /// Returns when this node, which has just won, may become exclusive.
     pub(crate) fn earlier_leases_end(&self, released: Option<LeaseEpoch>) -> Time {
         // A release speaks of one epoch. If another was opened since, its leader may be exclusive.
@@ -163,7 +216,7 @@ mod tests {
     use crate::configuration::Settings;
     use crate::effect::{Effect, Input};
     use crate::fixture::formed;
-    use crate::id::{NodeKey, PersistSeq, Round, SessionId, StreamId, Term};
+    use crate::id::{PersistSeq, Round, SessionId, StreamId};
     use crate::message::{Acknowledge, Append, Body, Message, Vote, VoteRequest};
     use crate::raft::Options;
     use crate::sessions::Sessions;
@@ -272,6 +325,35 @@ mod tests {
                 lease.saturating_sub(waited * MS),
                 "{own} {peers}"
             );
+        }
+    }
+
+    #[test]
+    fn a_late_vote_shortens_the_wait_to_that_of_the_best_quorum() {
+        let lease = Settings::default().lease_wait();
+        let cases = [
+            (3, true, 700, 700),
+            (3, true, 2_000, 900),
+            (3, true, 50, 100),
+            (3, false, 700, 100),
+            // A repeated vote, and one of a node that is no voter.
+            (2, true, 700, 100),
+            (4, true, 700, 100),
+        ];
+        for (from, granted, idle, waited) in cases {
+            let mut raft = voter();
+            heartbeat(&mut raft, 2);
+            raft.now = raft.now + 900 * MS;
+            win(&mut raft, 100 * MS);
+            let idle_micros = idle * 1_000;
+            let body = Body::Vote(Vote {
+                granted,
+                idle_micros,
+            });
+            let (from, term) = (NodeKey(from), raft.term());
+            let message = Message { term, body };
+            step(&mut raft, Input::Message { from, message });
+            assert_eq!(wait(&raft), lease - waited * MS, "{from:?} {idle}");
         }
     }
 

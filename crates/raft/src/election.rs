@@ -386,6 +386,7 @@ impl Raft {
             voted_for: Some(self.me),
             ..self.hard_state
         });
+        self.open_ballot();
         self.state = State::Candidate(Candidacy {
             pre_vote: false,
             granted: BTreeSet::new(),
@@ -467,6 +468,9 @@ impl Raft {
 
     pub(crate) fn on_vote(&mut self, from: NodeKey, vote: Vote) {
         self.time_vote(from);
+        if vote.granted {
+            self.record_vote(from, vote.idle_micros);
+        }
         let counts = self.configuration().is_voter(from);
         let State::Candidate(candidacy) = &mut self.state else {
             return;
