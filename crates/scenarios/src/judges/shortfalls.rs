@@ -47,6 +47,11 @@ pub(super) fn shortfalls(plan: &Plan, history: &History, spans: &[Span]) -> Vec<
                 disks.views.remove(node.as_str());
                 false
             }
+            // The broker may drop the messages of a call that was never committed.
+            Fact::BrokerDown(Data::Empty | Data::Restored) => {
+                last_call = None;
+                false
+            }
             Fact::Started { .. } => !short.iter().any(|it| disks.lacks_majority(it, false)),
             Fact::Wrote { began, .. } => last_loss < *began,
             // A count is committed after its call, and only then does a call with other messages follow.
@@ -98,16 +103,19 @@ mod tests {
         let plan =
             r#"{"seed":0,"round_trips":[2],"work":{"consume":{"count":"total"}},"steps":[]}"#;
         let plan = serde_json::from_str(plan).unwrap();
-        let end = |next_message| {
+        let end = |broker, next_message| {
             let (node, voters) = ("a".into(), vec!["a".into(), "b".into()]);
             let history = History(vec![
                 (1, Fact::Voters { node, voters }),
                 (2, Fact::Removed("b".into())),
                 (3, Fact::Handled(vec![7])),
+                (3, Fact::BrokerDown(broker)),
                 (4, Fact::Handled(vec![next_message])),
             ]);
             shortfalls(&plan, &history, &[])[0].end
         };
-        assert_eq!((end(7), end(8)), (u64::MAX, 4));
+        assert_eq!(end(Data::Kept, 8), 4);
+        assert_eq!(end(Data::Kept, 7), u64::MAX);
+        assert_eq!(end(Data::Empty, 8), u64::MAX);
     }
 }
