@@ -43,8 +43,9 @@ pub(crate) struct EarlierLeases {
 #[derive(Debug)]
 struct Ballot {
     term: Term,
-    /// The voters and the lease at that time. The winner may change both.
+    /// The voters at that time, and the wait for the longest lease that may have applied. The winner may change both.
     configuration: Configuration,
+    wait: Duration,
     /// For each node that has voted, the last time from which a lease that it has confirmed may count.
     renewed_at: BTreeMap<NodeKey, Time>,
 }
@@ -57,7 +58,7 @@ impl Ballot {
             was_idle(candidate) && self.configuration.has_quorum(was_idle)
         };
         let earliest = self.renewed_at.values().copied().filter(is_enough).min()?;
-        Some(earliest + self.configuration.settings.lease_wait())
+        Some(earliest + self.wait)
     }
 }
 
@@ -165,6 +166,7 @@ impl Raft {
         self.earlier_leases.ballot = Some(Ballot {
             term: self.term(),
             configuration: self.configuration().clone(),
+            wait: self.lease_wait(),
             renewed_at: BTreeMap::from([(self.me, self.earlier_leases.renewed_at)]),
         });
     }
