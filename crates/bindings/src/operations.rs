@@ -139,9 +139,14 @@ async fn perform(
             handles.node(on)?.raft.set_metric(metric).await?;
             Answer::Nothing
         }
-        Operation::Transfer { to } => {
-            Answer::Text(handles.api(on)?.cluster().transfer(to.as_deref()).await?)
-        }
+        Operation::Transfer { to } => Answer::Text(
+            handles
+                .api(on)?
+                .cluster()
+                .admin()
+                .transfer(to.as_deref())
+                .await?,
+        ),
         Operation::Health => handles.node(on)?.raft.health().await?.into(),
         Operation::Members => {
             let members = kv()?.members().await?;

@@ -3,7 +3,8 @@
 #[cfg(feature = "services")]
 pub use ::service::{CheckRules, Tally};
 pub use mqtt::input;
-pub use replica::{Excess, KEEP_SESSIONS, Queue, Survey, reserved, utc};
+pub use raft::AgreedSettings;
+pub use replica::{Excess, KEEP_SESSIONS, LeaseChoice, Queue, Survey, reserved, utc};
 pub use status::{SERVICES, short_line};
 pub use store::leave_to_owner;
 pub use tokio::sync::watch;

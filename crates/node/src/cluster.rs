@@ -3,8 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use replica::{Change, Members};
-
 use crate::client::Client;
 use crate::coordination::contender::{Claim, Contender};
 use crate::error::{Error, Result};
@@ -76,33 +74,6 @@ impl Cluster {
     /// Contends for a lock or an election. See [`Kv::contend`].
     pub fn contend(&self, claim: Claim, ttl: Duration) -> Contender {
         self.kv().contend(claim, ttl)
-    }
-
-    /// Reads the cluster's members and settings linearizably.
-    ///
-    /// # Errors
-    /// [`Error::TimedOut`] if no leader answered in time.
-    pub async fn members(&self) -> Result<Members> {
-        self.kv().members().await
-    }
-
-    /// Changes members and settings.
-    ///
-    /// # Errors
-    /// As [`RaftNode::change`].
-    pub async fn change(&self, change: Change) -> Result<Members> {
-        self.kv().change(change).await
-    }
-
-    /// Transfers leadership to `to`, or to the voter with the best metric. Returns the new leader.
-    ///
-    /// # Errors
-    /// As [`RaftNode::transfer`].
-    pub async fn transfer(&self, to: Option<&str>) -> Result<String> {
-        match self {
-            Cluster::Node(node) => node.transfer(to).await,
-            Cluster::Client(client) => client.transfer(to).await,
-        }
     }
 
     /// Returns the current leader, if one is known. No quorum confirms the answer, so it may be outdated.

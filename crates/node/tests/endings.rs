@@ -113,7 +113,7 @@ fn check(api: Api, url: &str, line: &'static str) {
     };
     let transfer = |to| {
         standby
-            .block_on(standby.as_async().transfer(Some(to)))
+            .block_on(standby.as_async().admin().transfer(Some(to)))
             .is_ok()
     };
     let result = thread::scope(|scope| {

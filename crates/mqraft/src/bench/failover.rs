@@ -121,7 +121,7 @@ async fn hand_over(stage: &mut Stage, leader: usize, writer: &Client) -> Result<
     let to = (leader + 1) % stage.nodes.len();
     let to = stage.nodes[to].name.clone();
     let since = Instant::now();
-    let transferred = async { Ok(writer.transfer(Some(&to)).await?) };
+    let transferred = async { Ok(writer.admin().transfer(Some(&to)).await?) };
     let (_, claims) = tokio::try_join!(transferred, claimed(stage, leader))?;
     claims.report(stage, since, TRANSFER, GAP);
     Ok(())

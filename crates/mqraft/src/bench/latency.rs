@@ -51,7 +51,7 @@ pub(super) async fn measure(stage: &mut Stage, puts: u32, size: usize) -> Result
         // A single voter has no follower.
         return from_outside(stage, &mut floor, None, &value, puts).await;
     };
-    node.transfer(Some(&other)).await?;
+    node.admin().transfer(Some(&other)).await?;
     stage
         .until("no leader", || node.leader().as_deref() == Some(&*other))
         .await?;

@@ -359,7 +359,7 @@ async fn lead(node: &RaftNode, id: &str) -> Result<(), Failure> {
             return Ok(());
         }
         // Refused while the cluster settles: asked again.
-        let _ = node.transfer(Some(id)).await;
+        let _ = node.admin().transfer(Some(id)).await;
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::{Args, ValueEnum};
 use daemon::exit::Failure;
 use daemon::settings::{ConnectionArgs, Span};
-use raft_over_mqtt::admin::LeaseChoice;
+use raft_over_mqtt::__private::LeaseChoice;
 use serde_json::json;
 
 use crate::context::Context;

@@ -70,7 +70,9 @@ impl MemberCommand {
     pub(crate) async fn run(self, context: &Context) -> Result<(), Failure> {
         let connect = async |flags| context.client(flags).await.map(Client::with_one_deadline);
         let members = match self {
-            MemberCommand::List { connection } => connect(connection).await?.members().await?,
+            MemberCommand::List { connection } => {
+                connect(connection).await?.admin().members().await?
+            }
             MemberCommand::Add {
                 node,
                 learner,
@@ -100,7 +102,7 @@ impl MemberCommand {
             }
             MemberCommand::Remove { node, connection } => {
                 let client = connect(connection).await?;
-                let member = expect_member(&client.members().await?, &node)?.clone();
+                let member = expect_member(&client.admin().members().await?, &node)?.clone();
                 let node = full_name(&member);
                 let members = change(&client, vec![MemberOperation::Remove(node.clone())]).await?;
                 if member.heard && context.format == output::Format::Text {
@@ -128,7 +130,7 @@ impl MemberCommand {
 
 /// Brings the new member up to date, then promotes it and removes the old member in one change.
 async fn replace(client: &Client, node: String, by: Option<String>) -> Result<Members, Failure> {
-    let members = client.members().await?;
+    let members = client.admin().members().await?;
     let old = expect_member(&members, &node)?;
     let old = full_name(old);
     let witness = members
@@ -208,7 +210,7 @@ pub(super) async fn change(
     members: Vec<MemberOperation>,
 ) -> Result<Members, Failure> {
     let settings = None;
-    Ok(client.change(Change { members, settings }).await?)
+    Ok(client.admin().change(Change { members, settings }).await?)
 }
 
 fn expect_member<'a>(members: &'a Members, who: &str) -> Result<&'a Member, Failure> {

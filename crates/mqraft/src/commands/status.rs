@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use clap::Args;
 use daemon::exit::Failure;
 use daemon::settings::ConnectionArgs;
+use raft_over_mqtt::__private::AgreedSettings;
 use raft_over_mqtt::admin::{
-    AgreedSettings, ClusterFacts, ClusterLevel, LeaseSource, NodeFacts, Problem, Settings,
+    ClusterFacts, ClusterLevel, LeaseSource, NodeFacts, Problem, Settings,
 };
 use raft_over_mqtt::service::Services;
 use serde_json::{Value, json};

@@ -21,7 +21,7 @@ pub(crate) struct Transfer {
 impl Transfer {
     pub(crate) async fn run(self, context: &Context) -> Result<(), Failure> {
         let client = context.client(self.connection).await?.with_one_deadline();
-        let leader = client.transfer(self.node.as_deref()).await?;
+        let leader = client.admin().transfer(self.node.as_deref()).await?;
         output::answer(
             context.format,
             || format!("{leader} is leader"),

@@ -3,8 +3,9 @@
 use std::time::Duration;
 
 use daemon::exit::Failure;
+use raft_over_mqtt::__private::AgreedSettings;
 use raft_over_mqtt::Client;
-use raft_over_mqtt::admin::{AgreedSettings, ClusterFacts, ClusterLevel, NodeStatus};
+use raft_over_mqtt::admin::{ClusterFacts, ClusterLevel, NodeStatus};
 use raft_over_mqtt::presence::{AgreedMembers, AgreedRole};
 use raft_over_mqtt::service::Services;
 

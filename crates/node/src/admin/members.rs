@@ -1,26 +1,102 @@
-//! Members, settings and the lead of a cluster: what a node and a client ask of its leader alike.
+//! Reads and changes a cluster's members and settings, and moves its lead.
 
 use raft::{AgreedSettings, Settings};
 use replica::{Change, Done, LeaseChoice, Members, Operation, Transfer};
 
+use crate::client::Client;
+use crate::cluster::Cluster;
 use crate::error::{Error, Result};
 use crate::kv::Kv;
+use crate::node::RaftNode;
 
-/// # The cluster's members and settings
-impl Kv {
+/// Operates a cluster's members and its lead. Get one from [`RaftNode::admin`] or [`Client::admin`].
+#[derive(Clone, Copy, Debug)]
+pub struct Admin<'a>(Handle<'a>);
+
+#[derive(Clone, Copy, Debug)]
+enum Handle<'a> {
+    Node(&'a RaftNode),
+    Client(&'a Client),
+}
+
+/// # Members and transfers
+impl RaftNode {
+    /// Returns a handle that reads and changes the cluster's members, and transfers its lead.
+    pub fn admin(&self) -> Admin<'_> {
+        Admin(Handle::Node(self))
+    }
+}
+
+impl Client {
+    /// Returns a handle that reads and changes the cluster's members, and transfers its lead.
+    pub fn admin(&self) -> Admin<'_> {
+        Admin(Handle::Client(self))
+    }
+}
+
+impl Cluster {
+    /// Returns a handle that reads and changes the cluster's members, and transfers its lead.
+    pub fn admin(&self) -> Admin<'_> {
+        match self {
+            Cluster::Node(node) => node.admin(),
+            Cluster::Client(client) => client.admin(),
+        }
+    }
+}
+
+impl Admin<'_> {
     /// Reads the cluster's members and settings linearizably.
     ///
     /// # Errors
     /// [`Error::TimedOut`] if no leader answered in time.
-    pub async fn members(&self) -> Result<Members> {
-        match self.request(Operation::Members).await? {
+    pub async fn members(self) -> Result<Members> {
+        self.kv().members().await
+    }
+
+    /// Changes members and settings atomically, and returns the result.
+    ///
+    /// # Errors
+    /// [`Error::Refused`] or [`Error::NotYet`] if nothing was changed, and [`Error::Unknown`] if no answer came in
+    /// time.
+    pub async fn change(self, change: Change) -> Result<Members> {
+        match self.kv().request(Operation::Change(change, None)).await? {
             Done::Members(members, _) => Ok(members),
             _ => Err(Error::Unexpected),
         }
     }
 
-    pub(crate) async fn change(&self, change: Change) -> Result<Members> {
-        match self.request(Operation::Change(change, None)).await? {
+    /// Transfers leadership to `to`, or to the voter with the best metric. Returns the new leader's name.
+    ///
+    /// The old leader's work [stops first](RaftNode::set_relinquish_timeout).
+    ///
+    /// # Errors
+    /// [`Error::Refused`] or [`Error::NotYet`] if the leader stayed, and [`Error::Unknown`] if no answer came in time.
+    pub async fn transfer(self, to: Option<&str>) -> Result<String> {
+        let from = match self.0 {
+            _ if to.is_some() => None,
+            Handle::Node(node) => node.leader(),
+            Handle::Client(_) => Some(self.members().await?.leader),
+        };
+        self.kv().transfer(to, from).await
+    }
+
+    fn kv(self) -> Kv {
+        match self.0 {
+            Handle::Node(node) => node.kv(),
+            Handle::Client(client) => client.kv(),
+        }
+    }
+}
+
+/// The requests behind [`Admin`]. Our own crates make them through a handle with its own timeout.
+impl Kv {
+    /// Reads the cluster's members and settings linearizably.
+    ///
+    /// # Errors
+    /// [`Error::TimedOut`] if no leader answered in time.
+    #[doc(hidden)]
+    pub async fn members(&self) -> Result<Members> {
+        match self.request(Operation::Members).await? {
             Done::Members(members, _) => Ok(members),
             _ => Err(Error::Unexpected),
         }
@@ -30,17 +106,19 @@ impl Kv {
     ///
     /// # Errors
     /// [`Error::TimedOut`] if no leader answered in time.
+    #[doc(hidden)]
     pub async fn settings(&self) -> Result<AgreedSettings> {
         self.request_settings(Operation::Members).await
     }
 
     /// Changes the cluster's settings, and returns the result.
     ///
-    /// Unlike [`RaftNode::change`](crate::RaftNode::change), this can fix the lease at its current length, or make it
+    /// Unlike [`Admin::change`], this can fix the lease at its current length, or make it
     /// automatic again.
     ///
     /// # Errors
-    /// See [`RaftNode::change`](crate::RaftNode::change).
+    /// See [`Admin::change`].
+    #[doc(hidden)]
     pub async fn change_settings(
         &self,
         mut settings: Settings,
@@ -65,8 +143,8 @@ impl Kv {
         }
     }
 
-    /// `from`: the leader that is to let go, where no successor is named. A copy of the question then
-    /// moves the lead no further.
+    /// Transfers the lead. Without a successor, `from` names the present leader, so that a retry does not move the lead
+    /// a second time.
     #[doc(hidden)]
     pub async fn transfer(&self, to: Option<&str>, from: Option<String>) -> Result<String> {
         let to = to.map(str::to_owned);

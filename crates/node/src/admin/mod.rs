@@ -1,6 +1,6 @@
 //! Operate a cluster: members, status, metrics, backups and recovery.
 //!
-//! These are the types behind the commands of `mqraft`. The calls are methods of [`RaftNode`](crate::RaftNode) and
+//! These are the types behind the commands of `mqraft`. The calls are methods of [`Admin`], [`RaftNode`](crate::RaftNode) and
 //! [`Client`](crate::Client), except for the functions here that work on files. To find out whether the cluster is
 //! well, call [`RaftNode::health`](crate::RaftNode::health).
 //!
@@ -8,7 +8,7 @@
 //! use raft_over_mqtt::admin;
 //!
 //! # async fn example(client: raft_over_mqtt::Client) -> raft_over_mqtt::Result<()> {
-//! let members = client.members().await?;
+//! let members = client.admin().members().await?;
 //! println!("{} leads {} members", members.leader, members.members.len());
 //!
 //! let snapshot = client.save_snapshot(None, false).await?;
@@ -21,16 +21,17 @@ pub(crate) mod health;
 mod members;
 
 #[doc(inline)]
-pub use raft::{AgreedSettings, Index, LeaseSource, Settings, Term};
+pub use raft::{Index, LeaseSource, Settings, Term};
 #[doc(inline)]
 pub use replica::{
-    AtStake, Change, LeaseChoice, Member, MemberOperation, Members, NodeFacts, NodeReport,
-    NodeStatus, PairStatus, Path as NodePath, Paths as NodePaths, Problem, Prospects, SavedMeta,
-    SavedSnapshot, Sizes, Tiebreaker,
+    AtStake, Change, Member, MemberOperation, Members, NodeFacts, NodeReport, NodeStatus,
+    PairStatus, Path as NodePath, Paths as NodePaths, Problem, Prospects, SavedMeta, SavedSnapshot,
+    Sizes, Tiebreaker,
 };
 #[doc(inline)]
 pub use status::{Absence, ClusterFacts, ClusterVerdict, Level as ClusterLevel, Survival, Voters};
 
+pub use self::members::Admin;
 pub use crate::admin::health::Health;
 pub use crate::files::archive::{
     NewCluster, Recovery, read_snapshot, recover, restore_snapshot, write_snapshot,

@@ -24,7 +24,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use engine::{Contact, Engine, Observed, Target};
 use mqtt::rt;
-use replica::{Change, KeyRing, Members, Reading, Survey};
+use replica::{KeyRing, Reading, Survey};
 use survey::Surveyor;
 use task::{Order, Task};
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
@@ -225,35 +225,6 @@ impl Client {
     /// How long a question that begins now may take.
     fn time_left(&self) -> Duration {
         self.kv().time_left()
-    }
-
-    /// Reads the cluster's members and settings linearizably.
-    ///
-    /// # Errors
-    /// [`Error::TimedOut`] if no leader answered in time.
-    pub async fn members(&self) -> Result<Members> {
-        self.kv().members().await
-    }
-
-    /// Changes members and settings.
-    ///
-    /// # Errors
-    /// See [`RaftNode::change`](crate::RaftNode::change).
-    pub async fn change(&self, change: Change) -> Result<Members> {
-        self.kv().change(change).await
-    }
-
-    /// Transfers leadership to `to`, or to the voter with the best metric. Returns the new leader's name.
-    ///
-    /// # Errors
-    /// See [`RaftNode::transfer`](crate::RaftNode::transfer).
-    pub async fn transfer(&self, to: Option<&str>) -> Result<String> {
-        // Asked for twice, it must not go on to a third.
-        let from = match to {
-            None => Some(self.members().await?.leader),
-            Some(_) => None,
-        };
-        self.kv().transfer(to, from).await
     }
 
     /// Waits until this client hears of a new leader, or until `wait` has passed.

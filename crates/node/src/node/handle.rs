@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raft::{LeadershipToken, Role};
-use replica::{Change, KeyRing, Members, Metric, Reading, Tags, Write, Written};
+use replica::{KeyRing, Metric, Reading, Tags, Write, Written};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::error::{Error, Result};
@@ -406,37 +406,6 @@ impl RaftNode {
     /// Watches the number of the latest log line.
     pub fn watch_log(&self) -> watch::Receiver<u64> {
         self.shared.history.watch()
-    }
-}
-
-/// # Members and transfers
-impl RaftNode {
-    /// Reads the cluster's members and settings linearizably.
-    ///
-    /// # Errors
-    /// [`Error::TimedOut`] if no leader answered in time.
-    pub async fn members(&self) -> Result<Members> {
-        self.kv().members().await
-    }
-
-    /// Changes members and settings atomically, and returns the resulting members.
-    ///
-    /// # Errors
-    /// [`Error::Refused`] or [`Error::NotYet`] if nothing was changed, and [`Error::Unknown`] if no answer came in
-    /// time.
-    pub async fn change(&self, change: Change) -> Result<Members> {
-        self.kv().change(change).await
-    }
-
-    /// Transfers leadership to `to`, or to the voter with the best metric. Returns the new leader's name.
-    ///
-    /// The old leader's work [stops first](Self::set_relinquish_timeout).
-    ///
-    /// # Errors
-    /// [`Error::Refused`] or [`Error::NotYet`] if the leader stayed, and [`Error::Unknown`] if no answer came in time.
-    pub async fn transfer(&self, to: Option<&str>) -> Result<String> {
-        let from = self.leader().filter(|_| to.is_none());
-        self.kv().transfer(to, from).await
     }
 }
 

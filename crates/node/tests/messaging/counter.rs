@@ -27,7 +27,7 @@ const UNSUPPORTED_VERSION: &[u8] = &[0x20, 2, 0, 1];
 async fn leader(client: &Client, processes: &[Process]) -> usize {
     let mut leader = None;
     let is_whole = wait_for_answer(DEADLINE, async || {
-        let members = client.members().await.ok();
+        let members = client.admin().members().await.ok();
         let members = members.filter(|it| {
             it.members
                 .iter()

@@ -47,7 +47,7 @@ fn process() {
     for order in std::io::stdin().lines().map(Result::unwrap) {
         assert!(
             runtime.block_on(wait_for_answer(DEADLINE, async || match &*order {
-                "hand over" => node.transfer(None).await.is_ok(),
+                "hand over" => node.admin().transfer(None).await.is_ok(),
                 "wait for three voters" => is_whole(&node).await,
                 "health" => {
                     let health = node.health().await.unwrap();
@@ -95,6 +95,7 @@ async fn forward(node: RaftNode, machine: String, mut mode: watch::Receiver<Stri
 
 async fn is_whole(node: &RaftNode) -> bool {
     let members = node
+        .admin()
         .members()
         .await
         .map(|it| it.members)

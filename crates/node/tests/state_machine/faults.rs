@@ -197,7 +197,7 @@ impl World {
                 self.until_caught_up(victim).await;
             }
             // It may be refused, for example if the victim is still catching up.
-            Strike::Transfer => drop(leader.transfer(Some(victim)).await),
+            Strike::Transfer => drop(leader.admin().transfer(Some(victim)).await),
             Strike::RestartBroker => {
                 self.cluster.stop_broker().await;
                 let is_idle = || !self.cluster.nodes().iter().any(|node| node.is_leader());

@@ -23,7 +23,14 @@ async fn only_an_unfenced_write_that_is_still_awaited_outlasts_a_failover() {
     let cluster = voters(&NAMES, |node| node.election_timeout(Duration::from_secs(3))).await;
     let (nodes, link) = (cluster.nodes(), cluster.link(NAMES[0]));
     let (old, other) = (&nodes[0], &nodes[1]);
-    assert!(wait_for_answer(SOON, async || old.transfer(Some(NAMES[0])).await.is_ok()).await);
+    assert!(
+        wait_for_answer(SOON, async || old
+            .admin()
+            .transfer(Some(NAMES[0]))
+            .await
+            .is_ok())
+        .await
+    );
     let leadership = within(SOON, old.leadership()).await.unwrap();
     let [fenced, plain] = [leadership.kv(), old.kv()].map(|it| it.with_timeout(3 * SOON));
     fenced.put("fenced", "first").await.unwrap();

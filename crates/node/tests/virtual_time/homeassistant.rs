@@ -106,7 +106,7 @@ async fn a_cluster_is_one_device() {
     let removed = (home.last("/config").1, home.last("/health").1);
     let leads = |node: &RaftNode| node.is_leader();
     let leader = nodes.iter().find(|node| leads(node)).expect("a leader");
-    leader.transfer(None).await.expect("another leads");
+    leader.admin().transfer(None).await.expect("another leads");
     until(SOON, "the next leader", || nodes.iter().any(leads)).await;
     home.say("ha/status", "online");
     // A later message of the leader is seen, and none before it.

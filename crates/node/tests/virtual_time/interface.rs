@@ -43,7 +43,16 @@ async fn a_cluster_that_is_not_formed_names_the_missing_voters() {
         client.wait_for_leader(SOON).await.expect("it leads"),
         leader
     );
-    assert!(client.members().await.expect("it answers").members.len() == 2);
+    assert!(
+        client
+            .admin()
+            .members()
+            .await
+            .expect("it answers")
+            .members
+            .len()
+            == 2
+    );
     assert!(client.not_formed().is_empty(), "it has answered");
     client.close().await;
 }

@@ -47,7 +47,7 @@ async fn a_hand_over_waits_for_the_guard() {
     assert!(held.is_held() && nodes[n].is_leader());
     assert_eq!(Some(held.token()), nodes[n].fencing_token());
     let (leader, to) = (nodes[n].clone(), other(n));
-    let transfer = tokio::spawn(async move { leader.transfer(Some(&to)).await });
+    let transfer = tokio::spawn(async move { leader.admin().transfer(Some(&to)).await });
     within(SOON, held.lost()).await;
     assert!(!nodes[n].is_leader(), "the claim is withdrawn at once");
     assert!(!held.is_held());
@@ -80,7 +80,7 @@ async fn who_does_not_let_go_costs_the_lease() {
     let (n, held) = leadership(&nodes).await;
     let (leader, to) = (nodes[n].clone(), other(n));
     let began = Instant::now();
-    let transfer = tokio::spawn(async move { leader.transfer(Some(&to)).await });
+    let transfer = tokio::spawn(async move { leader.admin().transfer(Some(&to)).await });
     within(SOON, held.lost()).await;
     let (m, next) = leadership(&nodes).await;
     let took = began.elapsed();
@@ -124,7 +124,7 @@ async fn work_moves_with_the_lead() {
         drop(held);
         until(SOON, "the leader's work", works).await;
         let to = other(n);
-        within(SOON, nodes[n].transfer(Some(&to)))
+        within(SOON, nodes[n].admin().transfer(Some(&to)))
             .await
             .expect("handed over");
     }
@@ -167,7 +167,7 @@ async fn work_begins_anew_with_the_state_of_its_closure() {
     assert_eq!(first, held.token());
     drop(held);
     for (from, to) in [(n, other(n)), ((n + 1) % 3, format!("gw-{}", n + 1))] {
-        let transfer = nodes[from].transfer(Some(&to));
+        let transfer = nodes[from].admin().transfer(Some(&to));
         within(SOON, transfer).await.expect("handed over");
     }
     assert!(within(SOON, begins.recv()).await.expect("it works") > first);
@@ -210,7 +210,7 @@ async fn a_lost_guard_stays_lost_when_its_node_leads_again() {
     let (n, old) = leadership(&nodes).await;
     for to in [(n + 1) % 3, n] {
         // The first transfer may time out, because the guard is kept.
-        let _ = nodes[n].transfer(Some(NAMES[to])).await;
+        let _ = nodes[n].admin().transfer(Some(NAMES[to])).await;
         drop(within(SOON, nodes[to].leadership()).await.unwrap());
     }
     assert!(nodes[n].is_leader());

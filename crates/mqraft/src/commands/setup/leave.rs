@@ -167,7 +167,7 @@ impl Departure {
             connect(layer).await?,
             layer.id.clone().unwrap_or_else(places::host_name),
         );
-        let members = client.members().await?.members;
+        let members = client.admin().members().await?.members;
         let (own, others): (Vec<_>, Vec<_>) = members.into_iter().partition(|it| it.name == id);
         if let Some(other) = others
             .first()

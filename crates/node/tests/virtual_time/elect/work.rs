@@ -119,7 +119,7 @@ async fn work_can_clean_up_before_a_hand_over_and_is_cut_off_with_its_lease() {
     let mut expect = async |wanted| assert_eq!(within(SOON, step.recv()).await, Some(wanted));
     expect("begins").await;
     for _ in 0..2 {
-        cluster.leader().await.transfer(None).await.unwrap();
+        cluster.leader().await.admin().transfer(None).await.unwrap();
         expect("has cleaned up").await;
         expect("begins").await;
     }

@@ -184,6 +184,6 @@ async fn a_node_that_leads_again_begins_with_the_retained_state_again() {
         let batch = within(SOON, batches[turn % 2].recv()).await.unwrap();
         assert_eq!((&*batch[0].text(), batch[0].retained), ("state", true));
         until_total(&first, &(turn + 1).to_string()).await;
-        first.transfer(Some(next.name())).await.unwrap();
+        first.admin().transfer(Some(next.name())).await.unwrap();
     }
 }

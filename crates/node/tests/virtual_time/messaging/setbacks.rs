@@ -429,7 +429,7 @@ async fn a_new_leader_calls_the_handler_within_six_round_trips() {
     for name in ["a", "b"] {
         cluster.link(name).set_round_trip(SECOND / 5);
     }
-    let (transferred, ()) = tokio::join!(first.transfer(Some(second.name())), async {
+    let (transferred, ()) = tokio::join!(first.admin().transfer(Some(second.name())), async {
         drop(within(SOON, second.leadership()).await);
         within(6 * SECOND / 5, batches[1].recv()).await.unwrap();
     });
