@@ -120,7 +120,6 @@ macro_rules! derive_options {
             witness: Option<bool>,
             /// Starts from the settings of [`RaftNode::elect`].
             elect: Option<bool>,
-            refound: Option<bool>,
             replicas: Option<usize>,
             single_broker: Option<bool>,
             ephemeral: Option<bool>,
@@ -287,9 +286,6 @@ impl Options {
         }
         if let Some(name) = &self.common_name {
             node = node.common_name(name);
-        }
-        if self.refound == Some(true) {
-            node = node.refound();
         }
         if let Some(count) = self.replicas {
             node = node.replicas(count);

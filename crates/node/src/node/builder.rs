@@ -136,7 +136,9 @@ impl RaftNode {
     ///
     /// Later calls on the builder override these, but [`start`](NodeBuilder::start) refuses `voters`, `expect_voters` and `fence`.
     ///
-    /// - The node uses [`refound`](NodeBuilder::refound), and the broker as [`tiebreaker`](NodeBuilder::tiebreaker).
+    /// - The node uses [`auto`](NodeBuilder::auto), and the broker as [`tiebreaker`](NodeBuilder::tiebreaker).
+    /// - A cluster that holds no keys is replaced by a new one when a majority of its voters has been gone for 5 s. Fencing
+    ///   tokens keep growing, provided that a remaining node or the broker remembers the last one, or that the clock is set.
     /// - The lead follows a metric that is better by a fifth or more within a second, unless the metric has swung that
     ///   far eight times in a minute. Any other difference must last for 3.5 s.
     /// - The data directory is below `$XDG_STATE_HOME/raft-over-mqtt` or `~/.local/state/raft-over-mqtt`, with one for each
@@ -168,11 +170,12 @@ impl RaftNode {
             follows_clear_changes,
         } = Preset::ELECT;
         let node = RaftNode::initialize(mqtt, name)
-            .refound()
+            .auto()
             .tiebreaker(tiebreaker.to_string())
             .hand_over(Some(hand_over))
             .insecure();
         Ok(NodeBuilder {
+            mode: replica::Mode::Elect,
             follows_clear_changes,
             has_default_data_dir: true,
             ..node
@@ -405,17 +408,6 @@ impl NodeBuilder {
     pub fn expect_voters(mut self, expect: u32) -> NodeBuilder {
         self.expect_voters = Some(expect);
         self
-    }
-
-    /// Like [`auto`](Self::auto), but a cluster that holds no keys is replaced by a new one when a majority of its voters
-    /// has been gone for 5 s. The remaining nodes empty their data directories for that. [`RaftNode::elect`] includes this.
-    ///
-    /// Fencing tokens keep growing in the new cluster, provided that a remaining node or the broker remembers the last
-    /// one, or that the clock is set. **The broker must be a single process.** If a bridge between brokers is cut, each
-    /// side may have a leader.
-    pub fn refound(mut self) -> NodeBuilder {
-        self.mode = replica::Mode::Elect;
-        self.auto()
     }
 
     /// Makes this node a witness, which votes and stores the log but holds no state.

@@ -146,7 +146,7 @@ mod tests {
     fn a_node_that_may_found_anew_is_missed_early_and_reconnects_soon() {
         let (mqtt, secs) = (Mqtt::new("mqtt://127.0.0.1").unwrap(), Duration::from_secs);
         let times = |mqtt| {
-            let timing = Timing::of(&RaftNode::initialize(mqtt, "a").refound()).unwrap();
+            let timing = Timing::of(&RaftNode::elect(mqtt, "a").unwrap()).unwrap();
             let options = timing.mqtt.first();
             (options.keep_alive, options.backoff_max)
         };
