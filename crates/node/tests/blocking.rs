@@ -153,8 +153,8 @@ fn work_wakes_when_the_lead_is_lost_and_starts_again_when_it_returns() {
 #[test]
 fn work_that_fails_gives_up_the_lead() {
     let cluster = three(|node| node);
-    let done = cluster.nodes[0].lead(|_| Err::<(), _>("no serial port"));
-    assert_eq!(done.expect("it runs"), Err("no serial port"));
+    let done = cluster.nodes[0].try_lead(|_| Err(Error::Busy));
+    assert!(matches!(done, Err(Error::Busy)));
     assert!(another_leads(&cluster.nodes));
 }
 

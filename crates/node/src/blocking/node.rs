@@ -12,7 +12,7 @@ use crate::blocking::leadership::{self, Leadership};
 use crate::error::{Error, Result};
 use crate::node;
 use crate::node::builder::NodeBuilder;
-use crate::node::lead::{is_err, unless_closed};
+use crate::node::lead::unless_closed;
 use crate::node::status::Status;
 use crate::node::worker::Worker;
 
@@ -69,13 +69,13 @@ impl RaftNode {
         .unwrap_or(Ok(()))
     }
 
-    /// Like [`try_lead`](Self::try_lead), for work that returns a value. The node keeps the lead if the work succeeds.
+    /// Like [`try_lead`](Self::try_lead), for work that returns a value. The node keeps the lead, even if that is an `Err`.
     ///
     /// # Errors
     /// Fails if the node stops before the work finishes.
     pub fn lead<T>(&self, work: impl FnMut(&Leadership<'_>) -> T) -> Result<T> {
         let worker = self.block_on(Worker::keeping_lead(self.as_async()));
-        leadership::lead(&self.driver, &worker, work, is_err)
+        leadership::lead(&self.driver, &worker, work, |_| false)
     }
 
     /// Returns this node's name.

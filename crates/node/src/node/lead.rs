@@ -1,7 +1,5 @@
 //! Running work on the leader, and giving up the lead when that work fails or hangs.
 
-use std::hash::{BuildHasher, RandomState};
-use std::mem::discriminant;
 use std::time::Duration;
 
 use tokio::sync::oneshot;
@@ -100,8 +98,8 @@ impl RaftNode {
 
     /// Like [`try_lead`](Self::try_lead), for work that returns a value.
     ///
-    /// The node **keeps the lead** when the work succeeds or this future is dropped. Only an outermost `Err` counts as
-    /// a failure, so the `Ok(Err(_))` of `spawn_blocking` or `timeout` does not. The log and `mqraft status` warn if
+    /// The node **keeps the lead** when the work returns or this future is dropped. The value is not inspected, so use
+    /// `try_lead` for work that can fail. The log and `mqraft status` warn if
     /// cancelled work keeps another node waiting.
     ///
     /// ```no_run
@@ -123,7 +121,7 @@ impl RaftNode {
             let worker = Worker::keeping_lead(&node).await;
             loop {
                 let leadership = node.leadership().await?;
-                let working = worker.attempt(&leadership, || work(&leadership), is_err);
+                let working = worker.attempt(&leadership, || work(&leadership), |_| false);
                 if let Some(done) = working.await {
                     return Ok(done);
                 }
@@ -172,35 +170,5 @@ pub(crate) fn unless_closed<T>(result: Result<T>) -> Result<Option<T>> {
     match result {
         Err(Error::Closed) => Ok(None),
         result => result.map(Some),
-    }
-}
-
-/// Whether `value` is a `Result::Err`.
-///
-/// The work may return any type, and a trait bound that picks out `Result` would break existing callers. So this compares
-/// the type's name and the variant instead. If a compiler ever names types differently, an `Err` counts as a normal end
-/// and the test below fails.
-pub(crate) fn is_err<T>(value: &T) -> bool {
-    let path = |name: &'static str| name.split_once('<').map(|(path, _)| path);
-    let is_result = path(std::any::type_name::<T>()) == path(std::any::type_name::<Result<()>>());
-    let variants = RandomState::new();
-    let err = discriminant(&std::result::Result::<(), ()>::Err(()));
-    is_result && variants.hash_one(discriminant(value)) == variants.hash_one(err)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_the_err_of_a_result_is_a_failure() {
-        type Boxed = Box<dyn std::error::Error>;
-        assert!(is_err(&Err::<(), Boxed>("no port".into())));
-        assert!(is_err(&Err::<!, u8>(0)));
-        assert!(is_err(&Err::<String, _>(Error::Closed)));
-        assert!(!is_err(&Ok::<_, Boxed>(1)));
-        assert!(!is_err(&Ok::<_, ()>(Err::<(), ()>(()))));
-        assert!(!is_err(&Some(1)) && !is_err(&None::<u8>) && !is_err(&()));
-        assert!(!is_err(&(Err::<(), ()>(()), 1)));
     }
 }

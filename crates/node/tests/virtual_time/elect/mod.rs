@@ -8,8 +8,8 @@ mod work;
 use std::convert::identity;
 use std::time::Duration;
 
-use raft_over_mqtt::RaftNode;
 use raft_over_mqtt::testing::TestCluster;
+use raft_over_mqtt::{Error, RaftNode};
 use tokio::sync::oneshot;
 
 use crate::common::{NAMES, SOON, mqtt, until, within};
@@ -29,12 +29,16 @@ async fn work_that_returns_an_error_gives_up_the_lead_until_it_is_started_again(
     let cluster = electing(&NAMES, identity).await;
     take_lead(&cluster, "gw-1").await;
     let best = cluster.node("gw-1");
-    let failed = best.lead(async |_| Err::<(), _>("the port is gone")).await;
-    assert_eq!(failed.unwrap(), Err("the port is gone"));
+    let failed = best.try_lead(async |_| Err(Error::Busy)).await;
+    assert!(matches!(failed, Err(Error::Busy)));
     take_lead(&cluster, "gw-2").await;
     assert_eq!(best.metric(), 10.0);
-    let done = within(2 * SOON, best.lead(async |_| Ok::<_, ()>(7))).await;
-    assert_eq!(done.unwrap(), Ok(7));
+    let done = within(2 * SOON, best.lead(async |_| Err::<(), _>(7))).await;
+    assert_eq!(
+        done.unwrap(),
+        Err(7),
+        "for `lead` this is a value like any other"
+    );
     // A step-down of no length shows what the driver has made of the normal end.
     best.step_down(Duration::ZERO).await.unwrap();
     assert_eq!(best.leader_metric(), Some(10.0));
@@ -73,8 +77,8 @@ async fn a_lone_node_keeps_trying_its_failed_work() {
     let cluster = electing(&["gw-1"], identity).await;
     let node = cluster.node("gw-1");
     for _ in 0..3 {
-        let tried = within(SOON, node.lead(async |_| Err::<(), _>(()))).await;
-        assert_eq!(tried.unwrap(), Err(()));
+        let tried = within(SOON, node.try_lead(async |_| Err(Error::Busy))).await;
+        assert!(matches!(tried, Err(Error::Busy)));
     }
 }
 
