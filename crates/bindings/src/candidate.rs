@@ -3,9 +3,8 @@
 use std::sync::Arc;
 
 use integrations::Data;
-use raft_over_mqtt::__private::{Outage, Queue};
+use raft_over_mqtt::__private::{Outage, Progress, Queue};
 use raft_over_mqtt::Error;
-use raft_over_mqtt::coordination::Progress;
 use raft_over_mqtt::kv::{KeyRange, Kv};
 use raft_over_mqtt::service::{
     Candidacy, Candidate, DEFAULT_PRIORITY, ServiceClaim, ServiceContender,

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use integrations::{Data, JsonApi, JsonReply, WriteAccess};
-use raft_over_mqtt::__private::{Excess, Worker};
+use raft_over_mqtt::__private::{Excess, Progress, Worker};
 use raft_over_mqtt::Client;
-use raft_over_mqtt::coordination::{Contender, Progress};
+use raft_over_mqtt::coordination::Contender;
 use raft_over_mqtt::kv::{KeyRange, Kv, LeaseId, Value, Write, Written};
 use raft_over_mqtt::messaging::LastWill;
 

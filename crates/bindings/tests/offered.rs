@@ -17,7 +17,6 @@ builder.rs            witness             witness
 builder.rs            expect_voters       expectVoters
 builder.rs            auto                auto
 builder.rs            join                join
-builder.rs            refound             - `elect` includes it
 builder.rs            data_dir            dataDir
 builder.rs            tag                 tags
 builder.rs            metric              metric
@@ -26,7 +25,6 @@ builder.rs            tiebreaker          tiebreaker
 builder.rs            fence               fence
 builder.rs            take_over_after     takeOverAfter
 builder.rs            direct              direct
-builder.rs            direct_addresses    - for `mqraft`, which knows the floating addresses of its services
 builder.rs            election_timeout    electionTimeout
 builder.rs            heartbeat_interval  heartbeatInterval
 builder.rs            hand_over           handOver
@@ -58,14 +56,11 @@ node/handle.rs        leader_metric       leaderMetric
 node/handle.rs        presence_manager    nodes
 node/handle.rs        status              status
 node/handle.rs        watch_status        change
-node/handle.rs        rejections          - for operators: `mqraft node -o json` has it
-node/handle.rs        propose             - put, delete, cas and txn say the same
 node/handle.rs        put                 put
 node/handle.rs        delete              delete
 node/handle.rs        compare_and_swap    cas
 node/handle.rs        get                 get
 node/handle.rs        get_stale           getStale
-node/handle.rs        transfer            transfer
 node/handle.rs        set_relinquish_timeout - a program that hangs gives up the lead at once, any other has the time
 node/handle.rs        metrics             - for operators: the HTTP server of `mqraft` has them
 node/handle.rs        cluster_facts       health
@@ -75,11 +70,6 @@ node/handle.rs        log                 - programs for node-raft-over-mqtt 1.2
 node/handle.rs        log_function        - as `log`
 node/handle.rs        set_log_function    - as `log`
 node/handle.rs        take_log_function   - as `log`
-node/handle.rs        set_stderr_warnings - as `stderr_warnings`
-node/handle.rs        log_lines           log
-node/handle.rs        watch_log           log
-node/handle.rs        members             members
-node/handle.rs        change              - for operators: `mqraft member` does it
 node/handle.rs        kv                  put
 node/handle.rs        messaging           publish
 node/handle.rs        stopped             stop
@@ -102,9 +92,6 @@ lead.rs               lead                - tryLead returns a value too
 lead.rs               step_down           stepDown
 kv/handle.rs          with_timeout        timeout
 kv/handle.rs          timeout             timeout
-kv/handle.rs          with_timeout_or_longer - for `mqraft run`; a request without a timeout follows the link
-kv/handle.rs          ttl_or_longer       - the default of `ttl`
-kv/handle.rs          commit_time         - as `with_timeout_or_longer`
 kv/handle.rs          propose             - put, delete, cas and txn say the same
 kv/handle.rs          put                 put
 kv/handle.rs          put_with            put
@@ -130,7 +117,6 @@ kv/watch.rs           next                watch
 kv/watch.rs           next_batch          watch
 lock/mod.rs           value               token
 lock/mod.rs           token               token
-lock/mod.rs           term                - the token alone decides
 lock/mod.rs           until               - as `remaining`
 lock/mod.rs           fence               - for `mqraft run --sync-dir`; a program passes the token on
 lock/mod.rs           is_held             isHeld
@@ -143,21 +129,14 @@ lock/mod.rs           semaphore           permits
 lock/mod.rs           try_semaphore       permits
 lock/mod.rs           campaign            campaign
 lock/mod.rs           elected             elected
-lock/mod.rs           lock_holder         - of use to operators alone
 lock/mod.rs           watch_election      - whileElected and elected answer what it was wanted for
 contender.rs          while_elected       whileElected
-contender.rs          with_renewals       - for `mqraft run --failover`
 contender.rs          election_ttl        - the default of `ttl`
 contender.rs          contend             lock
 contender.rs          next                lock
-contender.rs          or_longer           - the default of `ttl`
-contender.rs          failing_at_first    - lock and campaign do so
-contender.rs          step                - for `mqraft run`
-contender.rs          try_step            tryLock
 service/contender.rs  as_candidate        candidate
 service/contender.rs  while_elected_as    whileElected
 service/contender.rs  next                candidate
-service/contender.rs  step                - for `mqraft run`
 service/contender.rs  lost                signal
 service/contender.rs  dismissed           signal
 service/contender.rs  ended               signal
@@ -170,10 +149,6 @@ service/candidate.rs  healthy             - for the checks of `mqraft run`; a pr
 service/candidate.rs  unhealthy           - as `healthy`
 service/candidate.rs  crashed             - work that throws is reported so
 service/candidate.rs  restarted           - as `healthy`
-service/candidate.rs  prepared            - for `mqraft run --sync-dir` and `--address`
-service/candidate.rs  set_files_fault     - as `prepared`
-service/candidate.rs  set_kept            - for `mqraft run --on-outage keep`
-service/candidate.rs  superseded          - as `set_kept`
 service/candidate.rs  of                  - for `mqraft run`, which supervises a process
 service/candidate.rs  state               - as `of`
 service/candidate.rs  set_trouble         - as `of`
@@ -187,16 +162,7 @@ service/operator.rs   services            request
 service/operator.rs   service             request
 service/operator.rs   list                request
 service/operator.rs   drained             request
-service/operator.rs   move_service        request
-service/operator.rs   clear_move          request
-service/operator.rs   stop_service        request
-service/operator.rs   start_service       request
-service/operator.rs   remove_service      request
-service/operator.rs   forget_machine      - for operators: `mqraft service remove --machine`
-service/operator.rs   drain               request
-service/operator.rs   undrain             request
 service/operator.rs   accept_copy         request
-service/operator.rs   block_service       - for `mqraft run --on-demote-failure`
 service/operator.rs   watch_services      - for dashboards; any MQTT client has the retained topics
 service/operator.rs   changed             - as `watch_services`
 service/order.rs      order               - for operators: `mqraft service` waits for an order
@@ -207,7 +173,6 @@ session.rs            lease               lease
 session.rs            ttl                 ttl
 session.rs            kv                  - there is no other state than the node's
 session.rs            until               - as `remaining`
-session.rs            watch_until         - as `remaining`
 session.rs            is_alive            isHeld
 session.rs            ended               signal
 session.rs            end                 release
@@ -215,27 +180,16 @@ client/mod.rs         connect             connect
 client/mod.rs         through_node        - for the services of `mqraft node`; a program has its node in its own process
 client/mod.rs         kv                  put
 client/mod.rs         messaging           publish
-client/mod.rs         timeout             - for commands, which share one timeout among their requests
-client/mod.rs         with_one_deadline   - as `timeout`
-client/mod.rs         members             members
-client/mod.rs         change              - for operators: `mqraft member` does it
-client/mod.rs         transfer            transfer
-client/mod.rs         leader_changed      - a hint that members tells better
-client/mod.rs         not_formed          missing
 client/mod.rs         is_connected        - a request says why it got no answer
-client/mod.rs         last_disconnect     - a request says why it got no answer
-client/mod.rs         broker_fault        - a request says why it got no answer
 client/mod.rs         set_keys            - a new client takes a new key
 client/mod.rs         close               close
 connection.rs         new                 broker
 connection.rs         and                 broker
-connection.rs         source_address      - for `mqraft run --address`
 connection.rs         split               - of use only where brokers are examined one by one
 connection.rs         credentials         username
 connection.rs         login               password
 connection.rs         client_id           clientId
 connection.rs         password_file       passwordFile
-connection.rs         check_files         - it is done at each start
 connection.rs         load_certificates   certificate
 connection.rs         tls                 ca
 connection.rs         keep_alive          keepAlive
@@ -266,7 +220,6 @@ messaging/client.rs   reply               reply
 messaging/client.rs   set_will            setWill
 messaging/client.rs   subscribe           subscribe
 messaging/client.rs   subscribe_with      qos
-messaging/client.rs   set_stderr_warnings stderrWarnings
 messaging/client.rs   close               close
 consumer/consume.rs   consume             consume
 consumer/consume.rs   remove_consumer     removeConsumer
@@ -280,6 +233,10 @@ consumer/options.rs   dead_letter         deadLetter
 consumer/options.rs   retained            retained
 consumer/options.rs   retain_as_published retainAsPublished
 consumer/options.rs   availability        availability
+members.rs            admin               members
+members.rs            members             members
+members.rs            change              - for operators: `mqraft member` does it
+members.rs            transfer            transfer
 health.rs             health              health
 health.rs             is_ok               ok
 presence/observer.rs  start               - for fleets of thousands of small programs, which are not written in these languages

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::client::Client;
-use crate::coordination::contender::{Claim, Contender};
 use crate::error::{Error, Result};
 use crate::kv::Kv;
 use crate::node::RaftNode;
@@ -71,11 +70,6 @@ impl Cluster {
         }
     }
 
-    /// Contends for a lock or an election. See [`Kv::contend`].
-    pub fn contend(&self, claim: Claim, ttl: Duration) -> Contender {
-        self.kv().contend(claim, ttl)
-    }
-
     /// Returns the current leader, if one is known. No quorum confirms the answer, so it may be outdated.
     ///
     /// # Errors
@@ -102,6 +96,7 @@ impl Cluster {
     }
 
     /// Returns the reason why there is no connection to a broker, or `None` while there is one.
+    #[doc(hidden)]
     pub fn broker_fault(&self) -> Option<String> {
         match self {
             Cluster::Node(node) => {

@@ -51,6 +51,7 @@ impl Timeout {
     }
 
     /// Returns whether [`or_longer`](Self::or_longer) was called.
+    #[doc(hidden)]
     pub fn follows_link(self) -> bool {
         self.follows_link
     }
@@ -70,11 +71,13 @@ impl Timeout {
     }
 
     /// Returns the configured limit.
+    #[doc(hidden)]
     pub fn limit(self) -> Duration {
         self.limit
     }
 
     /// Returns the time available to a request that starts now.
+    #[doc(hidden)]
     pub fn left(self) -> Duration {
         let left = |deadline: Instant| deadline.saturating_duration_since(Instant::now());
         self.deadline.map_or(self.limit, left)

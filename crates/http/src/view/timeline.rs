@@ -5,7 +5,7 @@
 use std::collections::VecDeque;
 use std::time::SystemTime;
 
-use raft_over_mqtt::admin::LogLine;
+use raft_over_mqtt::__private::LogLine;
 use serde_json::{Value, json};
 
 /// How many entries are shown: as many lines as a node keeps of its log.

@@ -36,6 +36,5 @@ pub use crate::admin::health::Health;
 pub use crate::files::archive::{
     NewCluster, Recovery, read_snapshot, recover, restore_snapshot, write_snapshot,
 };
-pub use crate::log::history::LogLine;
 pub use crate::metrics::{BrokerMetrics, Durations, Metrics};
 pub use crate::node::status::{Broker, LegacyLed, LegacyStatus};

@@ -169,6 +169,7 @@ impl Mqtt {
     ///
     /// `choose` receives the remote address, and may block. `None` leaves the choice to the operating system, and an
     /// error fails this connection attempt.
+    #[doc(hidden)]
     pub fn source_address(self, choose: fn(SocketAddr) -> std::io::Result<Option<IpAddr>>) -> Mqtt {
         self.each(|options| options.source_address = Some(choose))
     }
@@ -233,6 +234,7 @@ impl Mqtt {
     ///
     /// # Errors
     /// Returns the problem with the first file that is not.
+    #[doc(hidden)]
     pub fn check_files(&self) -> Result<()> {
         let mut brokers = self.brokers.iter().filter(|options| !options.is_direct());
         Ok(brokers.try_for_each(mqtt::Options::check_files)?)
@@ -396,18 +398,6 @@ impl Mqtt {
     #[doc(hidden)]
     pub fn first(&self) -> mqtt::Options {
         self.brokers[0].clone()
-    }
-
-    /// Each of them by itself.
-    pub(crate) fn each_alone(&self) -> impl Iterator<Item = Mqtt> {
-        let alone = |options: &mqtt::Options| Mqtt {
-            failover: self.failover,
-            brokers: vec![options.clone()],
-            client_id: self.client_id.clone(),
-            is_trusted: self.is_trusted,
-            has_keep_alive: self.has_keep_alive,
-        };
-        self.brokers.iter().map(alone)
     }
 
     /// Relies on the broker's authentication and access control instead of a cluster key.

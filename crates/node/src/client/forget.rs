@@ -27,7 +27,7 @@ impl Client {
     #[doc(hidden)]
     pub async fn forget(&self, node: Option<&str>) -> Result<()> {
         let mqtt = self.surveyor.mqtt.clone().needing_broker()?.beside()?;
-        for broker in mqtt.each_alone() {
+        for broker in mqtt.clone().split() {
             self.forget_on(&broker, node).await?;
         }
         Ok(())

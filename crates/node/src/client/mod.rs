@@ -199,6 +199,7 @@ impl Client {
     /// Makes a [`Timeout::overall`] the deadline for all requests instead of only the first. This has no effect after
     /// [`Timeout::or_longer`].
     #[must_use]
+    #[doc(hidden)]
     pub fn with_one_deadline(mut self) -> Client {
         if !self.timeout.follows_link() {
             self.first_answer = self.first_answer.map(FirstAnswer::and_all_others);
@@ -218,6 +219,7 @@ impl Client {
     }
 
     /// Returns the client's timeout, including any [extension for a slow link](Timeout::or_longer).
+    #[doc(hidden)]
     pub fn timeout(&self) -> Timeout {
         self.timeout
     }
@@ -233,6 +235,7 @@ impl Client {
     ///
     /// # Errors
     /// [`Error::Closed`] once the client is closed.
+    #[doc(hidden)]
     pub async fn leader_changed(&self, wait: Duration) -> Result<()> {
         let mut contact = self.contact.clone();
         let before = contact.borrow_and_update().leader.clone();
@@ -244,6 +247,7 @@ impl Client {
     }
 
     /// Returns the nodes that have answered that the cluster is not formed yet, each with the voters that it waits for.
+    #[doc(hidden)]
     pub fn not_formed(&self) -> BTreeMap<String, Vec<String>> {
         self.contact.borrow().not_formed.clone()
     }
@@ -254,11 +258,13 @@ impl Client {
     }
 
     /// Returns the reason why the last broker connection ended, if one has.
+    #[doc(hidden)]
     pub fn last_disconnect(&self) -> Option<mqtt::DisconnectReason> {
         self.contact.borrow().last_disconnect.clone()
     }
 
     /// Returns the reason why there is no connection to a broker, or `None` while there is one.
+    #[doc(hidden)]
     pub fn broker_fault(&self) -> Option<String> {
         let contact = self.contact.borrow();
         if contact.is_node_cut_off {

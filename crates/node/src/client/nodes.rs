@@ -235,6 +235,7 @@ impl Client {
 
     /// Returns the nodes to which `node` had [direct](crate::NodeBuilder::direct) connections when it last answered
     /// [`Client::statuses`] or [`Client::status_of`]. Returns `None` if it does not use direct connections.
+    #[doc(hidden)]
     pub fn direct_peers(&self, node: &str) -> Option<Vec<String>> {
         self.contact.borrow().nodes.get(node)?.direct_peers.clone()
     }
@@ -315,6 +316,7 @@ impl Client {
     ///
     /// # Errors
     /// See [`Client::statuses`].
+    #[doc(hidden)]
     pub async fn leading(&self, wait: Duration) -> Result<Option<NodeStatus>> {
         let more = |statuses: &Statuses, _| statuses.values().any(leads).then_some(Duration::ZERO);
         let statuses = self.collect(wait, more).await?;

@@ -71,7 +71,7 @@ impl Client {
         };
         let limit = LIMIT.max(LIMIT_COMMITS * self.commit_time.get());
         let share = limit / u32::try_from(mqtt.brokers.len()).unwrap_or(1);
-        for broker in mqtt.each_alone() {
+        for broker in mqtt.clone().split() {
             if survey.has_online_node() {
                 break;
             }

@@ -15,12 +15,14 @@ const ASK_AGAIN: std::time::Duration = std::time::Duration::from_millis(100);
 impl Client {
     /// Returns the tiebreaker status that `node` last reported to [`Client::statuses`] or [`Client::status_of`], or
     /// `None` if it has no tiebreaker.
+    #[doc(hidden)]
     pub fn pair_status(&self, node: &str) -> Option<PairStatus> {
         self.contact.borrow().nodes.get(node)?.pair.clone()
     }
 
     /// Returns what a take-over would give up, if `node` has last reported that it waits for one. A pair can also wait
     /// with nothing at stake, which [`PairStatus::awaits_operator`] shows.
+    #[doc(hidden)]
     pub fn at_stake(&self, node: &str) -> Option<AtStake> {
         let contact = self.contact.borrow();
         contact.nodes.get(node)?.report.as_ref()?.at_stake.clone()

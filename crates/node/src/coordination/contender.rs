@@ -53,7 +53,7 @@ pub enum Claim {
 ///
 /// # async fn example(cluster: Cluster) -> raft_over_mqtt::Result<()> {
 /// let claim = Claim::Lock { name: "press-7".into(), permits: 1 };
-/// let mut contender = cluster.contend(claim, Duration::from_secs(5));
+/// let mut contender = cluster.kv().contend(claim, Duration::from_secs(5));
 /// loop {
 ///     let held = contender.next().await?; // outlasts outages
 ///     println!("held with token {}", held.token());
@@ -90,6 +90,7 @@ pub enum Progress<H = Held> {
 impl Contender {
     /// Makes the TTL a minimum, which grows on a slow link. See [`Kv::ttl_or_longer`].
     #[must_use]
+    #[doc(hidden)]
     pub fn or_longer(self) -> Contender {
         Contender {
             ttl_follows_link: true,
@@ -101,6 +102,7 @@ impl Contender {
     ///
     /// This reports a cluster that was never reachable, but still waits through later outages.
     #[must_use]
+    #[doc(hidden)]
     pub fn failing_at_first(self) -> Contender {
         Contender {
             retries: false,
@@ -113,6 +115,7 @@ impl Contender {
     ///
     /// The default is 3, or up to 6 for an election with a short failover time.
     #[must_use]
+    #[doc(hidden)]
     pub fn with_renewals(self, renewals: u32) -> Contender {
         let renewals = renewals.clamp(RENEWALS, MAX_RENEWALS);
         Contender { renewals, ..self }
@@ -146,6 +149,7 @@ impl Contender {
     ///
     /// # Errors
     /// Returns the reason why this attempt failed. The next step starts another attempt after a pause.
+    #[doc(hidden)]
     pub async fn step(&mut self) -> Result<Progress> {
         self.advance(async |session, claim| session.claim(&claim, true).await)
             .await
@@ -155,6 +159,7 @@ impl Contender {
     ///
     /// # Errors
     /// See [`Contender::step`].
+    #[doc(hidden)]
     pub async fn try_step(&mut self) -> Result<Progress> {
         self.advance(async |session, claim| session.claim(&claim, false).await)
             .await

@@ -40,7 +40,7 @@ mod work;
 pub use raft::Time;
 
 pub use crate::clock::{now, sleep_until};
-pub use crate::coordination::contender::{Claim, Contender, Progress};
+pub use crate::coordination::contender::{Claim, Contender};
 pub use crate::coordination::lock::{Fence, Held, LockToken, MAX_LOCK_NAME};
 pub use crate::coordination::session::Session;
 pub use crate::coordination::work::{Assignment, Work};

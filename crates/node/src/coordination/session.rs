@@ -117,6 +117,7 @@ impl Session {
     }
 
     /// Watches [`until`](Self::until). A received time may already have passed, so compare it with [`now`](crate::coordination::now).
+    #[doc(hidden)]
     pub fn watch_until(&self) -> watch::Receiver<Option<Time>> {
         self.inner.until.subscribe()
     }

@@ -40,7 +40,7 @@ const TTL_COMMITS: u32 = 7;
 ///
 /// Most programs only [write](#writing-keys), [read and watch](#reading-and-watching-keys) keys. The other methods are for
 /// [leases](#leases), [named elections](#running-work-under-a-named-election) and
-/// [operating services](#services-listing-moving-and-stopping).
+/// [operating services](#services-listing-and-operating).
 ///
 /// A write whose future is dropped is not sent again, but a copy that is on its way may still be applied. The leader's work
 /// should therefore write through [`Leadership::kv`](crate::Leadership::kv).
@@ -388,6 +388,7 @@ impl Kv {
 
     /// Sets a minimum request timeout, which grows with [`Kv::commit_time`] on a slow link.
     #[must_use]
+    #[doc(hidden)]
     pub fn with_timeout_or_longer(self, timeout: Duration) -> Kv {
         Kv {
             timeout,
@@ -415,11 +416,13 @@ impl Kv {
     /// Returns the recently measured round trip to another node. On a node, this includes a disk write.
     ///
     /// A request takes about twice as long. The value is zero until there is a measurement.
+    #[doc(hidden)]
     pub fn commit_time(&self) -> Duration {
         self.commit_time.get()
     }
 
     /// Returns a TTL for a [`Session`](crate::coordination::Session): `least`, or more if the link or disk is too slow for it.
+    #[doc(hidden)]
     pub fn ttl_or_longer(&self, least: Duration) -> Duration {
         least.max(TTL_COMMITS * self.commit_time())
     }

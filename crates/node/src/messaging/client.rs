@@ -210,6 +210,7 @@ impl Messaging {
     }
 
     /// Turns the [warnings on stderr](crate::NodeBuilder::stderr_warnings) on or off. A node's client shares its setting.
+    #[doc(hidden)]
     pub fn set_stderr_warnings(&self, is_on: bool) {
         self.0.endpoint.log.stderr.set_on(is_on);
     }

@@ -488,6 +488,7 @@ impl NodeBuilder {
     ///
     /// The function is called every few seconds, and may block. By default, or if it fails, the node announces the
     /// addresses from which it reaches its brokers and default routers.
+    #[doc(hidden)]
     pub fn direct_addresses(mut self, list: fn() -> std::io::Result<Vec<IpAddr>>) -> NodeBuilder {
         self.list_addresses = Some(list);
         self

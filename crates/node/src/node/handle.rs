@@ -1,6 +1,5 @@
 //! The node as its owner holds it: what can be asked of it.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
@@ -8,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raft::{LeadershipToken, Role};
-use replica::{KeyRing, Metric, Reading, Tags, Write, Written};
+use replica::{KeyRing, Metric, Reading, Tags, Written};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::error::{Error, Result};
@@ -199,14 +198,6 @@ impl RaftNode {
         self.kv().compare_and_swap(key, expected, value).await
     }
 
-    /// Applies a write, and returns once a majority has it on disk.
-    ///
-    /// # Errors
-    /// See [`Kv::propose`]. After [`Error::Unknown`], the write may or may not have been applied.
-    pub async fn propose(&self, write: Write) -> Result<Written> {
-        self.kv().propose(write).await
-    }
-
     /// Reads a key from this node's own copy. This needs no leader, but the value may be outdated.
     ///
     /// # Errors
@@ -394,16 +385,19 @@ impl RaftNode {
     }
 
     /// Turns the [warnings on stderr](crate::NodeBuilder::stderr_warnings) on or off while the node runs.
+    #[doc(hidden)]
     pub fn set_stderr_warnings(&self, is_on: bool) {
         self.configured.log.stderr.set_on(is_on);
     }
 
     /// Returns the most recent log lines after line `number`, at most 256.
+    #[doc(hidden)]
     pub fn log_lines(&self, number: u64) -> Vec<LogLine> {
         self.shared.history.after(number)
     }
 
     /// Watches the number of the latest log line.
+    #[doc(hidden)]
     pub fn watch_log(&self) -> watch::Receiver<u64> {
         self.shared.history.watch()
     }
@@ -430,11 +424,6 @@ impl RaftNode {
         let (answer, answered) = oneshot::channel();
         self.send(Command::Metrics(answer)).await?;
         answered.await.map_err(|_| Error::Closed)
-    }
-
-    /// Returns the number of rejected messages, by cause.
-    pub fn rejections(&self) -> BTreeMap<String, u64> {
-        self.shared.rejections()
     }
 
     /// Polls all nodes, and returns the facts for a [verdict](crate::admin::ClusterFacts::verdict).

@@ -75,11 +75,10 @@ pub struct PresenceChanges {
 
 /// An item of [`PresenceChanges`].
 #[derive(Clone, Debug, PartialEq)]
+#[non_exhaustive]
 pub enum PresenceChange {
     /// A node arrived, changed or departed.
     Event(PresenceEvent),
-    /// No longer sent: a reader that falls behind gets the net changes.
-    Missed(u64),
 }
 
 impl PresenceChanges {

@@ -23,7 +23,7 @@ use crate::clock;
 /// candidacy.priority = 150;
 /// let candidate = Candidate::new(candidacy);
 /// let claim = Claim::Election { name: "collector".into(), value: "gw-1".into() };
-/// let mut contender = cluster.contend(claim, cluster.kv().election_ttl()).as_candidate(&candidate);
+/// let mut contender = cluster.kv().contend(claim, cluster.kv().election_ttl()).as_candidate(&candidate);
 /// loop {
 ///     let held = contender.next().await?;
 ///     // Work here. Elsewhere: candidate.set_unfit(Some("the adapter is gone")), candidate.step_down().
@@ -76,11 +76,13 @@ impl Candidate {
     }
 
     /// Reports why the holder's files are not being copied, or clears the report with `None`.
+    #[doc(hidden)]
     pub fn set_files_fault(&self, why: Option<&str>) {
         self.update(|placement, _| placement.set_files_fault(why));
     }
 
     /// Reports that the preparation announced by [`Candidacy::prepares`] is done, and the program is starting.
+    #[doc(hidden)]
     pub fn prepared(&self) {
         self.update(Placement::prepared);
     }
@@ -120,6 +122,7 @@ impl Candidate {
 
     /// Reports that the program with this fencing token kept running after its claim ended, or with `None` that it has
     /// stopped. Such a candidate goes first, unless it is [superseded](Candidate::superseded).
+    #[doc(hidden)]
     pub fn set_kept(&self, token: Option<u64>) {
         self.update(|placement, _| placement.set_kept(token));
         self.shared.superseded.send_replace(false);
@@ -127,6 +130,7 @@ impl Candidate {
 
     /// Waits until a program that kept running must stop, because another has a higher token or it may no longer run
     /// here.
+    #[doc(hidden)]
     pub async fn superseded(&self) {
         let mut superseded = self.shared.superseded.subscribe();
         let _ = superseded.wait_for(|superseded| *superseded).await;

@@ -81,6 +81,7 @@ impl ServiceContender {
     ///
     /// # Errors
     /// See [`Contender::step`].
+    #[doc(hidden)]
     pub async fn step(&mut self) -> Result<Progress<ServiceClaim>> {
         let candidate = self.candidate.as_ref();
         let step = self.contender.advance(|session, claim| async move {

@@ -26,6 +26,7 @@ impl Kv {
     ///
     /// # Errors
     /// See [`Kv::propose`].
+    #[doc(hidden)]
     pub async fn leave_service(&self, name: &str, machine: &str) -> Result<Departure> {
         let mut services = self.watch_services().await?;
         loop {
@@ -63,6 +64,7 @@ impl Kv {
     ///
     /// # Errors
     /// See [`Kv::propose`].
+    #[doc(hidden)]
     pub async fn retire_machine(&self, machine: &str) -> Result<Vec<String>> {
         let (services, mut left) = (self.watch_services().await?, Vec::new());
         for status in services.list() {

@@ -4,8 +4,8 @@
 //! orders. Use it when the choice of machine matters, or when operators should see and move your work with `mqraft`.
 //! For plain leader election, [`RaftNode::try_lead`](crate::RaftNode::try_lead) is simpler.
 //!
-//! A program takes part with a [`Candidate`]. The operator's calls are methods of [`Kv`], such as [`Kv::services`],
-//! [`Kv::move_service`] and [`Kv::drain`].
+//! A program takes part with a [`Candidate`]. The operator's calls are methods of [`Kv`], such as [`Kv::services`]
+//! and [`Kv::order`].
 //!
 //! ```no_run
 //! use raft_over_mqtt::service::{Candidacy, Candidate};

@@ -41,7 +41,7 @@ impl Services {
     }
 }
 
-/// # Services: listing, moving and stopping
+/// # Services: listing and operating
 ///
 /// The methods from here on operate [services](crate::service) and their machines, as `mqraft service` does.
 impl Kv {
@@ -79,6 +79,7 @@ impl Kv {
     /// # Errors
     /// [`Error::Refused`] if the service is unknown, stopped or paused, if its files are not being copied, or if the
     /// machine cannot take it. Also the errors of [`Kv::propose`].
+    #[doc(hidden)]
     pub async fn move_service(&self, name: &str, to: Option<&str>) -> Result<String> {
         let order = self.give_order(name, |order, status| {
             if order.stopped {
@@ -100,6 +101,7 @@ impl Kv {
     ///
     /// # Errors
     /// [`Error::Refused`] for an unknown service, and the errors of [`Kv::propose`].
+    #[doc(hidden)]
     pub async fn clear_move(&self, name: &str) -> Result<()> {
         self.amend_order(name, |order| order.target = None).await
     }
@@ -108,6 +110,7 @@ impl Kv {
     ///
     /// # Errors
     /// As [`Kv::clear_move`].
+    #[doc(hidden)]
     pub async fn stop_service(&self, name: &str) -> Result<()> {
         self.amend_order(name, |order| order.stopped = true).await
     }
@@ -116,6 +119,7 @@ impl Kv {
     ///
     /// # Errors
     /// See [`Kv::clear_move`].
+    #[doc(hidden)]
     pub async fn block_service(&self, name: &str, why: &str) -> Result<()> {
         let block = |order: &mut ServiceOrder| {
             (order.stopped, order.blocked) = (true, Some(why.to_owned()));
@@ -127,6 +131,7 @@ impl Kv {
     ///
     /// # Errors
     /// See [`Kv::clear_move`].
+    #[doc(hidden)]
     pub async fn start_service(&self, name: &str) -> Result<()> {
         let start = |order: &mut ServiceOrder| (order.stopped, order.blocked) = (false, None);
         // The fault of a directory that was replaced names a stop and a start as the way back to the copy.
@@ -150,6 +155,7 @@ impl Kv {
     ///
     /// # Errors
     /// [`Error::Refused`] if the service is unknown or still has a candidate, and the errors of [`Kv::propose`].
+    #[doc(hidden)]
     pub async fn remove_service(&self, name: &str) -> Result<()> {
         let status = self.known_service(name).await?.status(name);
         let online = status
@@ -175,6 +181,7 @@ impl Kv {
     /// # Errors
     /// [`Error::Refused`] for an unknown service, and for a machine that is not listed as offline, and the errors of
     /// [`Kv::propose`].
+    #[doc(hidden)]
     pub async fn forget_machine(&self, name: &str, machine: &str) -> Result<()> {
         let view = self.known_service(name).await?;
         if !view.offline().contains(&machine) {
@@ -197,6 +204,7 @@ impl Kv {
     ///
     /// # Errors
     /// [`Error::Refused`] for a machine that no service knows, and the errors of [`Kv::propose`].
+    #[doc(hidden)]
     pub async fn drain(&self, machine: &str) -> Result<()> {
         let services = self.services().await?;
         let known: BTreeSet<&str> = services.iter().flat_map(machines).collect();
@@ -214,6 +222,7 @@ impl Kv {
     ///
     /// # Errors
     /// [`Error::Refused`] for a machine that is neither drained nor known, and the errors of [`Kv::propose`].
+    #[doc(hidden)]
     pub async fn undrain(&self, machine: &str) -> Result<()> {
         let services = self.watch_services().await?;
         let (drained, services) = (services.drained(), services.list());

@@ -300,6 +300,7 @@ impl TestCluster {
     }
 
     /// Adds a machine whose node does not run yet. [`restart`](Self::restart) starts it.
+    #[doc(hidden)]
     pub fn add_machine(&mut self, name: &str) {
         let is_new = self.machines.iter().all(|machine| machine.name != name);
         assert!(is_new, "the cluster already has a node {name:?}");

@@ -14,9 +14,9 @@ mod ttl_warning;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use raft_over_mqtt::__private::Outage;
+use raft_over_mqtt::__private::{Outage, Progress};
 use raft_over_mqtt::config::Timeout;
-use raft_over_mqtt::coordination::{Progress, Session};
+use raft_over_mqtt::coordination::Session;
 use raft_over_mqtt::kv::Kv;
 use raft_over_mqtt::service::{Candidate, ServiceClaim, ServiceContender};
 use raft_over_mqtt::{Error, ErrorKind};

@@ -1,6 +1,7 @@
 //! A section whose service cannot be set up stands as an unfit candidate, so that it is listed with its reason.
 
-use raft_over_mqtt::coordination::{Progress, Session};
+use raft_over_mqtt::__private::Progress;
+use raft_over_mqtt::coordination::Session;
 use raft_over_mqtt::service::Candidate;
 use tokio::time::{sleep, timeout};
 

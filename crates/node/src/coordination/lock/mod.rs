@@ -111,6 +111,7 @@ impl Held {
     }
 
     /// Returns the Raft term in which the claim was logged.
+    #[doc(hidden)]
     pub fn term(&self) -> u64 {
         self.term
     }
@@ -231,15 +232,6 @@ impl Kv {
     /// See [`Kv::get`].
     pub async fn elected(&self, name: &str) -> Result<Option<(Bytes, LockToken)>> {
         self.first_of(queue(Queue::Election, name)?).await
-    }
-
-    /// Returns the token of a lock's holder, or of a semaphore's first holder.
-    ///
-    /// # Errors
-    /// See [`Kv::get`].
-    pub async fn lock_holder(&self, name: &str) -> Result<Option<LockToken>> {
-        let first = self.first_of(queue(Queue::Lock, name)?).await?;
-        Ok(first.map(|(_, token)| token))
     }
 
     /// Watches the candidates of a named election. Call [`Kv::elected`] after each change to get the winner.

@@ -94,6 +94,7 @@ impl SyncedDir {
 
     /// Records in the directory that it is newer than the copy, so that this is known even after a power cut. Run this
     /// while the program keeps running after its claim has ended.
+    #[doc(hidden)]
     pub async fn outlast_claim(&mut self) -> ! {
         let Some(custodian) = &mut self.custodian else {
             std::future::pending().await

@@ -91,7 +91,7 @@ impl SyncSettings {
 /// # async fn example(cluster: Cluster) -> raft_over_mqtt::Result<()> {
 /// let ttl = Duration::from_secs(10);
 /// let mut files = SyncedDir::open(SyncSettings::new("/var/lib/collector"), "collector", "gw-1", ttl)?;
-/// let mut contender = cluster.contend(Claim::Election { name: "collector".into(), value: "gw-1".into() }, ttl);
+/// let mut contender = cluster.kv().contend(Claim::Election { name: "collector".into(), value: "gw-1".into() }, ttl);
 /// let held = contender.next().await?;
 /// let fence = held.fence();
 /// files.take_over(&cluster, &fence).await?;

@@ -30,6 +30,7 @@ impl SyncedDir {
     ///
     /// # Errors
     /// [`Error::File`], and the errors of [`Kv::get`](crate::kv::Kv::get).
+    #[doc(hidden)]
     pub async fn would_start_empty(&mut self, cluster: &Cluster) -> Result<bool> {
         let copy = self.fetch_outline(cluster).await?;
         if copy.is_none() {
