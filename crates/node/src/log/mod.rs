@@ -106,7 +106,7 @@ impl Log {
         self.say(Level::ERROR, message, Fields::default());
     }
 
-    pub(crate) fn stopped(&self, error: &crate::Error) {
+    pub(crate) fn stopped(&self, error: &crate::error::Error) {
         self.say(
             Level::WARN,
             &format!("stopped: {error}"),

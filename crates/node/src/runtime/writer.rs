@@ -30,7 +30,7 @@ pub(crate) enum Written {
     /// The formation record is.
     Formation,
     /// A file beside the log was replaced, or could not be.
-    Side(SideFile, crate::Result<()>),
+    Side(SideFile, crate::error::Result<()>),
     /// The disk's problem has changed; `None`: there is none any more.
     Trouble(Option<replica::Problem>),
     /// The newest snapshot that was set aside in the directory has changed; `None`: there is none any more.

@@ -3,7 +3,8 @@
 use mqtt::broker::EmbeddedBroker;
 use testkit::TempDir;
 
-use crate::{Mqtt, RaftNode};
+use crate::brokers::connection::Mqtt;
+use crate::node::RaftNode;
 
 /// The only node of its cluster, with the broker and the directory that it needs.
 pub(crate) async fn lone_node() -> (RaftNode, EmbeddedBroker, TempDir) {

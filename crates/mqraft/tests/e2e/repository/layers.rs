@@ -1,7 +1,7 @@
-//! Checks the layers in ARCHITECTURE.md: what each crate may import, and that pure crates do no
-//! I/O.
+//! Checks the layers in ARCHITECTURE.md: what each crate and each module of the library may import, and
+//! that pure crates do no I/O.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -157,6 +157,32 @@ const PURE: [(&str, &[&str]); 6] = [
     ),
 ];
 
+/// The library's dependencies on any platform, without the optional ones.
+const LIBRARY: [&str; 22] = [
+    "base64",
+    "bytes",
+    "crc32fast",
+    "fs4",
+    "futures-util",
+    "getrandom",
+    "litemap",
+    "minicbor",
+    "mqtt",
+    "nix",
+    "raft",
+    "replica",
+    "ring",
+    "rmp-serde",
+    "rustix",
+    "serde",
+    "serde_json",
+    "status",
+    "store",
+    "thiserror",
+    "tokio",
+    "tracing",
+];
+
 /// What would give a pure crate a clock, chance, a thread, a file or a socket of its own.
 const IMPURE: [&str; 14] = [
     "DateTime::now",
@@ -305,6 +331,78 @@ fn only_the_folder_of_replica_names_it_and_steps_raft() {
             );
         }
     }
+}
+
+/// The modules of the library, each with the others that its code imports. Re-exports only name things, and do not count.
+fn library_imports() -> BTreeMap<String, BTreeSet<String>> {
+    let root = crates().join("node/src");
+    let mut imports = BTreeMap::<String, BTreeSet<String>>::new();
+    for path in sources(&root) {
+        let top = path.strip_prefix(&root).expect("below src/").iter().next();
+        let module = Path::new(top.expect("a file")).with_extension("");
+        let module = module.display().to_string();
+        if ["lib", "__private"].contains(&module.as_str()) || path.ends_with("tests.rs") {
+            continue;
+        }
+        let text = fs::read_to_string(&path).expect("a source file");
+        let code = text.split("#[cfg(test)]\nmod tests {").next();
+        let lines = code.unwrap_or_default().lines().map(str::trim_start);
+        for line in lines.filter(|it| !it.starts_with("//") && !it.contains("$crate")) {
+            for rest in line.split("crate::").skip(1) {
+                let mut words = rest.split(|c: char| !c.is_alphanumeric() && c != '_');
+                let imported = words.next().unwrap_or_default();
+                assert!(
+                    imported.starts_with(char::is_lowercase),
+                    "{} must import from the module that defines the item: {line}",
+                    path.display()
+                );
+                if imported != module && (imported == "service" || !line.starts_with("pub use")) {
+                    imports
+                        .entry(module.clone())
+                        .or_default()
+                        .insert(imported.to_owned());
+                }
+            }
+        }
+    }
+    imports
+}
+
+#[test]
+fn the_modules_of_the_library_form_no_circle() {
+    let mut left = library_imports();
+    assert!(left["runtime"].contains("node"));
+    // A module that imports none of the others, or that none of them imports, is in no circle.
+    while let Some(outer) = left.keys().find(|module| {
+        left[*module].iter().all(|it| !left.contains_key(it))
+            || left.values().all(|imports| !imports.contains(*module))
+    }) {
+        left.remove(&outer.clone());
+    }
+    assert!(left.is_empty(), "these modules form circles: {left:#?}");
+}
+
+#[test]
+fn no_module_of_the_library_imports_service() {
+    let imports = library_imports();
+    assert!(imports["service"].contains("coordination"));
+    for (module, imported) in imports {
+        assert!(!imported.contains("service"), "{module} imports service");
+    }
+}
+
+/// Every program that uses the library compiles these, so each addition needs a reason.
+#[test]
+fn the_library_requires_only_the_listed_crates() {
+    let manifest = fs::read_to_string(crates().join("node/Cargo.toml")).expect("a manifest");
+    let manifest: toml::Table = manifest.parse().expect("TOML");
+    let targets = manifest["target"].as_table().expect("a table").values();
+    let tables = targets.filter_map(|it| it.get("dependencies"));
+    let tables = tables.chain([&manifest["dependencies"]]);
+    let all = tables.flat_map(|it| it.as_table().expect("a table"));
+    let required = all.filter(|(_, it)| it.get("optional").is_none());
+    let required = BTreeSet::from_iter(required.map(|(name, _)| name.as_str()));
+    assert_eq!(required, BTreeSet::from(LIBRARY));
 }
 
 fn sources(dir: &Path) -> Vec<PathBuf> {
