@@ -46,7 +46,7 @@ impl Failure {
         }
     }
 
-    /// An option that cannot be.
+    /// Reports an option whose value is invalid.
     pub fn option(message: &str) -> Failure {
         Failure::new("OPTION", message)
     }

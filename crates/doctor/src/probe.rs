@@ -1,4 +1,4 @@
-//! A bare MQTT session: what the broker takes, without anything of ours above it, and tidying up.
+//! A plain MQTT session for benchmarks.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -12,8 +12,8 @@ use tokio::time::{Instant, timeout_at};
 /// How long after its subscription a broker may take to deliver what it retains.
 const RETAINED: Duration = Duration::from_millis(500);
 
-/// A plain session with a broker, as a node has it, but for plain messages: to measure what a
-/// publish takes, and to clear what a throw-away cluster leaves behind.
+/// A plain session with a broker, which measures the time of a publish, and clears the retained messages of a temporary
+/// cluster.
 ///
 /// ```no_run
 /// use std::time::{Duration, Instant};

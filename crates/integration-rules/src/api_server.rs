@@ -171,8 +171,8 @@ struct Asked {
 }
 
 impl ApiMessage {
-    /// What it says, and to whom.
-    pub(crate) fn words(&self) -> [u8; 32] {
+    /// Hashes the topic and the payload.
+    pub(crate) fn content_hash(&self) -> [u8; 32] {
         digest(&[self.topic.as_bytes(), &self.payload])
     }
 

@@ -1,11 +1,12 @@
-//! One request, by several brokers.
+//! Recognises a request that arrives through several brokers.
 //!
-//! Each broker's clients are served in a session of its own. Where two brokers are bridged, or one is
-//! listed under two addresses, one request comes in both, and would be done twice. An MQTT message has
-//! no number; but a second message in the same words by the same session is another message, and one by
-//! another session, right after, is its copy. A bridge that speaks MQTT 3.1.1 drops the response topic and
-//! the correlation data: so a message without them may be the copy of any in the same words. Where that
-//! copy comes first it is done, and the request itself is answered with what came of it.
+//! The leader has one session for each broker. If two brokers are bridged, or one is listed under two addresses, a
+//! request arrives in both sessions and would run twice. MQTT messages have no id, so they are compared by topic and
+//! payload. An equal message in the same session is a new request, and one in another session shortly afterwards is a
+//! copy.
+//!
+//! A bridge that uses MQTT 3.1.1 drops the response topic and the correlation data, so a message without them can be a
+//! copy of any equal message. If that copy arrives first, it runs, and the original gets its result.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -35,10 +36,11 @@ pub struct Copies {
 struct Request {
     first_at: Time,
     number: u64,
-    words: [u8; 32],
-    /// `None` as long as every copy came without.
+    /// The hash of the topic and the payload.
+    content_hash: [u8; 32],
+    /// The hash of the response topic and the correlation data, once a copy has had them.
     properties: Option<[u8; 32]>,
-    /// By which sessions it came.
+    /// The sessions in which it has arrived.
     over: [bool; Link::MAX],
 }
 
@@ -63,12 +65,12 @@ impl Copies {
             .pop_front_if(|request| now.since(request.first_at) > WINDOW)
             .is_some()
         {}
-        let (words, properties) = (message.words(), message.properties());
+        let (content_hash, properties) = (message.content_hash(), message.properties());
         let is_same = |request: &&mut Request| {
             let may_be = request.properties == properties
                 || request.properties.is_none()
                 || properties.is_none();
-            may_be && request.words == words && !request.over[over.place()]
+            may_be && request.content_hash == content_hash && !request.over[over.place()]
         };
         if let Some(request) = requests.iter_mut().find(is_same) {
             request.over[over.place()] = true;
@@ -83,7 +85,7 @@ impl Copies {
         let mut request = Request {
             first_at: now,
             number: self.last_number,
-            words,
+            content_hash,
             properties,
             over: [false; Link::MAX],
         };
@@ -97,10 +99,10 @@ impl Copies {
 }
 
 impl Request {
-    /// No other request has it, also of another process.
+    /// Returns a name that no other request has, even in another process.
     fn name(&self) -> [u8; 32] {
         let (at, number) = (self.first_at.0.to_be_bytes(), self.number.to_be_bytes());
-        digest(&[&self.words, &at, &number])
+        digest(&[&self.content_hash, &at, &number])
     }
 }
 
@@ -114,10 +116,10 @@ mod tests {
         Link::new(1).expect("a second broker")
     }
 
-    fn request(words: &str) -> ApiMessage {
+    fn request(payload: &str) -> ApiMessage {
         ApiMessage {
             topic: "raft/plant/req/panel".to_owned(),
-            payload: words.to_owned().into(),
+            payload: payload.to_owned().into(),
             ..ApiMessage::default()
         }
     }

@@ -1,4 +1,4 @@
-//! Running the operator's fence command, on a thread of its own.
+//! Runs the operator's fence command on a thread of its own.
 
 use std::io::{BufRead, BufReader, Read};
 use std::process::{Child, Command, Stdio};
@@ -49,7 +49,7 @@ pub(crate) enum Unconfirmed {
 /// A node's fence command.
 pub(crate) struct Fence {
     command: String,
-    /// The command that was begun last is to end.
+    /// Set to kill the latest command.
     is_cancelled: Arc<AtomicBool>,
     ended: UnboundedSender<Outcome>,
     outcomes: UnboundedReceiver<Outcome>,

@@ -14,9 +14,9 @@ use super::calls::api_error;
 #[derive(Debug)]
 pub struct JsonChanges {
     changes: Watch,
-    /// Up to where the client was told.
+    /// The position that the client has received.
     told: Cursor,
-    /// `None`: as long as the client listens.
+    /// Without a deadline, the watch lasts as long as the client listens.
     deadline: Option<Instant>,
     id: Option<String>,
     has_begun: bool,

@@ -85,7 +85,7 @@ impl Carrier {
         }
     }
 
-    /// The next event; `None` when another session has to carry what follows. Safe to cancel.
+    /// Returns the next event, or `None` if another session has to take over. This method is cancel safe.
     pub(super) async fn next(&mut self) -> Option<Event> {
         match self {
             Carrier::Second(second) => second.next().await,
@@ -306,7 +306,7 @@ impl SharedSession {
         shared
     }
 
-    /// Not again where the broker hangs up on it: each time costs the node its session.
+    /// This is not repeated if the broker hangs up on it, since that ends the node's session each time.
     fn subscribe(&mut self) {
         let filters = self.subscriptions.iter().map(|(filter, _)| filter.clone());
         if self.own.hang_ups.load(Ordering::Relaxed) >= MAX_HANG_UPS {
@@ -360,7 +360,7 @@ impl SharedSession {
         }
     }
 
-    /// The event as a session of its own would tell it: up is what has all its subscriptions.
+    /// Translates an event as if this were a separate session, which counts as connected once it has all its subscriptions.
     fn translate(&mut self, event: Event) -> Option<Event> {
         match event {
             Event::Message(message) => {

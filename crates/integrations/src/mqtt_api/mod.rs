@@ -34,7 +34,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-/// How many pieces of news of the mirrored keys may wait.
+/// How many updates of the mirrored keys may be queued.
 const FEED: usize = 64;
 
 /// How long until keys are read again after that failed.
@@ -43,7 +43,7 @@ const FEED_RETRY: Duration = Duration::from_secs(1);
 /// How long until the session is opened again after that failed.
 const OPEN_RETRY: Duration = Duration::from_secs(5);
 
-/// How many kinds of trouble are told of.
+/// How many different warnings are logged.
 const MAX_TOLD: usize = 64;
 
 /// JSON requests and the mirror at one broker, while the node leads.
@@ -67,7 +67,7 @@ pub(crate) struct MqttApi {
 }
 
 impl MqttApi {
-    /// Goes on until it is dropped.
+    /// Runs until it is dropped.
     pub(crate) async fn run(self) {
         let mut status = self.node.watch_status();
         let mut told = Told::default();
@@ -283,7 +283,7 @@ impl MqttApi {
         }
     }
 
-    /// Tasks that read and watch what is mirrored.
+    /// Spawns the tasks that read and watch the mirrored keys.
     fn feeds(&self, mirror: &Option<Mirror>) -> (JoinSet<()>, mpsc::Receiver<News>) {
         let (sender, receiver) = mpsc::channel(FEED);
         let mut feeds = JoinSet::new();
@@ -307,7 +307,7 @@ fn unavailable(why: &impl std::fmt::Display) -> String {
     format!("MQTT requests and the mirror are unavailable: {why}")
 }
 
-/// The warnings that were logged: each once, until a session has lasted.
+/// The warnings that have been logged. Each is logged once, until a session lasts for a minute.
 #[derive(Default)]
 struct Told {
     what: BTreeSet<String>,
@@ -348,7 +348,7 @@ async fn until(status: &mut watch::Receiver<Status>, is_so: impl FnMut(&Status) 
     let _ = status.wait_for(is_so).await;
 }
 
-/// News of mirrored keys.
+/// An update of the mirrored keys.
 enum News {
     Listed(usize, Vec<KeyValue>),
     Changed(Vec<KeyEvent>),
@@ -369,7 +369,7 @@ impl News {
     }
 }
 
-/// Reads a range, tells of its changes, and reads it anew where that is no longer possible.
+/// Sends a range and then its changes, and reads the range again if the watch fails.
 async fn feed(kv: Kv, number: usize, range: KeyRange, news: mpsc::Sender<News>) {
     loop {
         match follow(&kv, number, &range, &news).await {

@@ -1,7 +1,7 @@
 //! The node's own session with a broker, as the driver shares it with requests and the mirror.
 //!
-//! Requests and the mirror have a second session. Some brokers allow one for each user or client id: then it has to be
-//! the node's own, and the driver passes on what comes in it for them.
+//! Requests and the mirror normally have a second session. If the broker allows only one for each user or client id, they
+//! use the node's own, and the driver forwards their messages.
 
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -18,7 +18,7 @@ const MAX_WAITING: usize = 4 << 20;
 /// The overhead that each message adds to its bytes.
 const MESSAGE_OVERHEAD: usize = 256;
 
-/// How long after a second session came up the end of the first may be its doing.
+/// How long after a second session has connected it may still cause the first to end.
 pub(super) const AFTERMATH: Duration = Duration::from_secs(1);
 
 pub(crate) struct OwnSession {
@@ -27,18 +27,18 @@ pub(crate) struct OwnSession {
     /// The prefixes of the topics of requests and of the mirror.
     roots: [String; 2],
     pub(super) log: Log,
-    /// Whether it is the only one that the broker allows.
+    /// Whether the broker allows no second session.
     is_only: AtomicBool,
     up: watch::Sender<bool>,
     last_end: watch::Sender<Option<SessionEnd>>,
-    /// Until then an end is no news: a second session has just begun, and will say what it was.
+    /// Until this time the node does not log a disconnect, because a new second session may have caused it.
     excused_until: AtomicU64,
     listener: Mutex<Option<Listener>>,
     /// How often it ended while the broker owed an answer to a subscription of its listener.
     pub(super) hang_ups: AtomicU32,
 }
 
-/// An end of the session that may be another client's doing.
+/// A disconnect that another client may have caused.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SessionEnd {
     pub(super) at: Time,
@@ -48,13 +48,13 @@ pub(super) struct SessionEnd {
     returned: Option<bool>,
 }
 
-/// Where to pass on what comes for requests and the mirror.
+/// The sender of the events for requests and the mirror.
 struct Listener {
     events: mpsc::UnboundedSender<Event>,
     waiting: Arc<AtomicUsize>,
 }
 
-/// The other end: what has come, in order.
+/// The receiver of those events.
 pub(super) struct ListenerEvents {
     events: mpsc::UnboundedReceiver<Event>,
     waiting: Arc<AtomicUsize>,
@@ -77,7 +77,7 @@ impl OwnSession {
 
     // What the driver uses.
 
-    /// Takes note of an event. `None` if it was not for the node.
+    /// Observes an event, and returns it unless it is only for requests and the mirror.
     pub(crate) fn take(&self, event: Event) -> Option<Event> {
         match &event {
             Event::Message(message) if !self.is_for_listener(&message.topic) => return Some(event),
@@ -213,7 +213,7 @@ impl ListenerEvents {
     }
 }
 
-/// MQTT 3.1.1 has no word for it: the broker hangs up.
+/// Whether another session may have replaced this one. MQTT 3.1.1 has no reason code for that, so a broker just hangs up.
 pub(super) fn may_be_a_takeover(reason: &DisconnectReason) -> bool {
     matches!(
         reason,

@@ -1,5 +1,4 @@
-//! Requests of any MQTT client: [`ApiServer`] answers them; here it is given a session and the node, and
-//! watches go on.
+//! Connects the [`ApiServer`], which answers JSON requests, to a broker session and the node, and runs the watches.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
@@ -35,7 +34,7 @@ const MAX_CALLS: usize = 64;
 const TRIES: u32 = 50;
 const TRY_AGAIN: Duration = Duration::from_millis(100);
 
-/// When the newest session with the broker was begun: nothing that comes in it is older.
+/// The start of the latest session with the broker. No request that arrives in it is older.
 #[derive(Clone, Default)]
 pub(super) struct SessionStart(Arc<AtomicU64>);
 
@@ -144,7 +143,7 @@ impl Requests {
         self.step(ApiInput::Connected { since });
     }
 
-    /// Where an answer is lost, those that follow it would tell of a gap: watches end.
+    /// Ends the watches, because a lost answer would leave a gap in them.
     pub(super) fn on_disconnected(&mut self) {
         self.step(ApiInput::Disconnected);
         self.end_watches();
@@ -164,7 +163,7 @@ impl Requests {
         self.server.is_idle() && self.calls.is_empty()
     }
 
-    /// Waits until something is to be seen to. Safe to cancel.
+    /// Waits for the next input of the server. This method is cancel safe.
     pub(super) async fn next(&mut self) -> ApiInput {
         let wake_at = self.server.next_deadline();
         let timer = clock::wait_until(wake_at);
@@ -282,7 +281,7 @@ async fn publish_in_turn(speaker: &Speaker, reply: &ReplyTo, payloads: Vec<Bytes
     true
 }
 
-/// Tells of changes until the watch's time is over, or an answer finds no room.
+/// Publishes changes until the watch expires, or the queue stays full.
 async fn tell_of_changes(
     kv: &Kv,
     speaker: &Speaker,

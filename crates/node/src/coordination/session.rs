@@ -1,4 +1,4 @@
-//! A lease that keeps itself alive, and what is held under it.
+//! A lease that renews itself.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -49,7 +49,7 @@ struct Inner {
     until: Arc<watch::Sender<Option<Time>>>,
     entries: AtomicU64,
     keeper: JoinHandle<()>,
-    /// For what is left to do when it, or what is held under it, is dropped, on whatever thread.
+    /// Runs the clean-up when the session or one of its claims is dropped, which can happen on any thread.
     runtime: Handle,
 }
 
@@ -179,7 +179,7 @@ impl Session {
 }
 
 impl Inner {
-    /// Stops the keep-alives and withdraws the certainty: others may be let in.
+    /// Stops the renewals, and ends the guarantee.
     fn stop(&self) {
         self.keeper.abort();
         self.until.send_replace(None);
@@ -189,7 +189,7 @@ impl Inner {
 impl Drop for Inner {
     fn drop(&mut self) {
         self.stop();
-        // What is held goes soon rather than when its time is over, if the runtime still runs.
+        // If the runtime still runs, this frees the claims before the lease expires.
         let (kv, lease) = (self.kv.clone(), self.lease);
         rt::spawn_on(
             &self.runtime,
@@ -255,7 +255,7 @@ async fn keep_alive(
     }
 }
 
-/// Asks once for a lease that is certain until `end` to be kept alive.
+/// Sends one renewal of a lease that is guaranteed until `end`.
 async fn renew(kv: Kv, lease: LeaseId, end: Time, until: Arc<watch::Sender<Option<Time>>>) {
     // An answer that comes late is as good: it counts from when this was asked for.
     let left = end.since(clock::now()).max(AGAIN);

@@ -1,4 +1,4 @@
-//! The node as its owner holds it: what can be asked of it.
+//! The handle to a running node.
 
 use std::fmt;
 use std::path::{Path, PathBuf};

@@ -30,7 +30,7 @@ pub(crate) struct Shared {
     pub(super) leases: watch::Sender<Leases>,
     /// Each [`Leadership`](crate::Leadership) whose work finishes before a hand-over holds a receiver.
     pub(crate) finishers: watch::Sender<()>,
-    /// How many act on the lease.
+    /// How many callers act on the lease.
     holders: Mutex<usize>,
     let_go: Notify,
     /// Wakes the driver when work that had outlasted its lease returns.
@@ -60,11 +60,11 @@ pub(crate) struct Shared {
 /// Whether the brokers allow the node's user more than one session.
 #[derive(Clone, Copy, Debug, Default)]
 struct Sessions {
-    /// At so many brokers that is being found out.
+    /// The number of brokers that are still being tested.
     trials: usize,
-    /// At one of them it does not.
+    /// Whether any broker refuses a second session.
     are_refused: bool,
-    /// At one of them it does.
+    /// Whether any broker allows one.
     are_allowed: bool,
     /// The wait for the remaining trials has timed out.
     is_over: bool,
@@ -156,7 +156,7 @@ impl Shared {
         self.work().file = None;
     }
 
-    /// At so many brokers it is found out now whether they allow a second session.
+    /// Notes that this many brokers are being tested for a second session.
     pub(crate) fn try_sessions(&self, trials: usize) {
         self.sessions
             .send_modify(|sessions| sessions.trials = trials);
@@ -170,7 +170,7 @@ impl Shared {
         });
     }
 
-    /// Waits until it is known, but not for ever: one of several brokers may be down.
+    /// Waits for the result of the tests, with a timeout, since one of several brokers may be down.
     pub(crate) async fn allows_sessions(&self) -> bool {
         let mut sessions = self.sessions.subscribe();
         let is_known = |sessions: &Sessions| {

@@ -1,4 +1,4 @@
-//! A process that is there and nothing more: the task around `replica::Observer`.
+//! Runs a `replica::Observer`, which only announces its presence.
 //!
 //! Observers are for large fleets: nodes that all hold the state receive messages in the order of the square of their
 //! number.
@@ -118,7 +118,7 @@ async fn run(mut observer: replica::Observer, publisher: Publisher, mut events: 
                 true => Qos::AtLeastOnce,
                 false => Qos::AtMostOnce,
             };
-            // It is gone with its session: the next one publishes the birth again.
+            // If this fails, the next session publishes the status again.
             let _ = publisher.publish(publish.topic, publish.payload, qos, publish.retain);
         }
     }

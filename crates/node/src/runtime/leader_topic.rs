@@ -13,10 +13,10 @@ use crate::brokers::links::Links;
 pub(crate) struct LeaderTopic([ForbiddenTopics; Link::MAX]);
 
 impl LeaderTopic {
-    /// Publishes in every session that is up, but for brokers that forbid it.
+    /// Publishes to every connected broker that does not forbid the topic.
     ///
     /// # Errors
-    /// The first of a session that is up.
+    /// Returns the first error of a connected session.
     pub(crate) fn publish(
         &mut self,
         links: &Links,
@@ -36,7 +36,7 @@ impl LeaderTopic {
         outcome
     }
 
-    /// Takes that a session has ended. Returns the topic if it has come out that the broker forbids it.
+    /// Handles a disconnect, and returns the topic if the broker has turned out to forbid it.
     pub(crate) fn on_disconnected(
         &mut self,
         link: Link,

@@ -67,7 +67,7 @@ impl ServicePublisher {
         self.topics.on_connected();
     }
 
-    /// Takes that a session has ended. Returns a topic if it has come out that the broker forbids it.
+    /// Handles a disconnect, and returns the topic that the broker has turned out to forbid, if any.
     pub(crate) fn on_disconnected(
         &mut self,
         link: Link,

@@ -266,7 +266,7 @@ impl Drop for Held {
     }
 }
 
-/// Waits until the key that came to be at `created` is gone.
+/// Waits until the key that was created at revision `created` is deleted.
 async fn look_for_its_end(
     kv: Kv,
     ttl: Duration,
@@ -284,7 +284,7 @@ async fn look_for_its_end(
                 Ok(KeyEvent::Put(_) | KeyEvent::Delete { .. }) => break true,
                 Err(Error::Compacted { .. }) => break false,
                 Err(Error::Closed) => return,
-                // A node that is asked by too many today may answer tomorrow.
+                // The node may have too many watches now, and room later.
                 Err(_) => {
                     tokio::time::sleep(pause).await;
                     pause = (2 * pause).min(ttl.clamp(LATE, MAX_PAUSE));
