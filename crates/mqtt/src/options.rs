@@ -219,7 +219,7 @@ pub enum OptionsError {
     )]
     WebSocketDisabled {
         /// The broker's URL.
-        broker: BrokerUrl,
+        broker: String,
     },
     /// A `direct://` URL was given where a broker is required.
     #[error(
@@ -365,7 +365,7 @@ impl Options {
             return Err(OptionsError::NoBroker { node });
         }
         if self.broker.scheme().is_websocket() && !cfg!(feature = "websocket") {
-            let broker = self.broker.clone();
+            let broker = self.broker.to_string();
             return Err(OptionsError::WebSocketDisabled { broker });
         }
         if !self.broker.scheme().is_tls() && self.tls != TlsFiles::default() {

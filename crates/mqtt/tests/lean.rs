@@ -25,7 +25,7 @@ fn file(name: &str) -> PathBuf {
 /// The error with which these options are refused before any connection.
 fn refusal(options: Options) -> String {
     let result = mqtt::connect(options, |_| unreachable!("no session may start"));
-    result.err().expect("a refusal").to_string()
+    result.expect_err("a refusal").to_string()
 }
 
 /// Starts a TLS server that presents this certificate to one client, and returns its URL.
