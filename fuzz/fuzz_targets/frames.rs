@@ -12,7 +12,7 @@ use raft::{Durable, HardState, NodeKey, PersistSeq, Settings, Term, Time};
 use replica::fuzzing::{Heard, Member, Place};
 use replica::{
     Config, Effect, Event, Formation, Holds, Incarnation, Input, Link, MAX_FRAME, Metric, Name,
-    Operation, Replica, Session, Token, Write,
+    Operation, Replica, LinkSession, Token, Write,
 };
 
 const ROOT: &str = "raft/plant";
@@ -96,7 +96,7 @@ impl World {
             following: VecDeque::new(),
             tokens: 0,
         };
-        world.step(Input::Connected(Session::first(1)));
+        world.step(Input::Connected(LinkSession::first(1)));
         world.pass(Duration::from_millis(2_500));
         // Said once by each member, to be challenged and admitted.
         for member in 0..world.members.len() {
@@ -224,7 +224,7 @@ impl World {
             11 => self.step(Input::Persisted(self.written)),
             12 => match reader.below(2) {
                 0 => self.step(Input::Disconnected(link(reader))),
-                _ => self.step(Input::Connected(Session {
+                _ => self.step(Input::Connected(LinkSession {
                     link: link(reader),
                     epoch: reader.number(),
                 })),
@@ -308,7 +308,7 @@ fn status(member: &Member, reader: &mut Reader<'_>) -> (String, Bytes) {
         _ => member.incarnation(),
     };
     let key = member.key().to_bytes();
-    let session = Session {
+    let session = LinkSession {
         link: link(reader),
         epoch: reader.number(),
     };

@@ -16,7 +16,7 @@ use crate::lock;
 use crate::messaging::Consumer;
 use crate::node::Node;
 use crate::request::Fence;
-use crate::session::Session;
+use crate::session::ClassicClient;
 use crate::silence::Silence;
 use crate::stall::Stall;
 
@@ -60,7 +60,7 @@ pub(crate) enum Handle {
     /// Taken out when it is released.
     Claim(Arc<Mutex<Option<Claim>>>),
     Candidate(Entrant),
-    Session(Arc<Session>),
+    Session(Arc<ClassicClient>),
     Subscription(Arc<tokio::sync::Mutex<Subscription>>),
     Consumer(Arc<Consumer>),
     Worker(Arc<raft_over_mqtt::__private::Worker>),
@@ -179,7 +179,7 @@ impl Handles {
         }
     }
 
-    pub(crate) fn session(&self, number: u64) -> Result<Arc<Session>, Failure> {
+    pub(crate) fn session(&self, number: u64) -> Result<Arc<ClassicClient>, Failure> {
         match self.get(number) {
             Some(Handle::Session(session)) => Ok(session),
             _ => Err(Failure::closed("the session")),

@@ -23,7 +23,7 @@ use crate::message::{checked_qos, publish_options};
 use crate::messaging::{Consumer, next_batch};
 use crate::node::Node;
 use crate::request::{Operation, Request};
-use crate::session::Session;
+use crate::session::ClassicClient;
 use crate::stall::{Heart, Stall};
 
 /// How long a lock outlives a program that vanishes, by default.
@@ -389,7 +389,7 @@ async fn perform(
         }
         Operation::Session { options } => {
             let (options, client_id) = options.session()?;
-            return made(Handle::Session(Arc::new(Session::start(
+            return made(Handle::Session(Arc::new(ClassicClient::start(
                 options, client_id,
             )?)));
         }

@@ -12,7 +12,7 @@ use crate::failure::Failure;
 const MAX_EVENTS: usize = 1_024;
 
 /// A session that reconnects and subscribes again by itself.
-pub(crate) struct Session {
+pub(crate) struct ClassicClient {
     publisher: Publisher,
     /// The package bounds this: it has only so many calls under way.
     calls: mpsc::UnboundedSender<(ordered::Call, Caller)>,
@@ -61,16 +61,19 @@ pub enum SessionEvent {
     },
 }
 
-impl Session {
+impl ClassicClient {
     /// Connects on the current runtime; the broker need not be there yet.
-    pub(crate) fn start(options: mqtt::Options, client_id: String) -> Result<Session, Failure> {
+    pub(crate) fn start(
+        options: mqtt::Options,
+        client_id: String,
+    ) -> Result<ClassicClient, Failure> {
         let (calls, from_program) = mpsc::unbounded_channel();
         let (to_program, events) = mpsc::channel(MAX_EVENTS);
         let client =
             Client::start(options, client_id, from_program).map_err(raft_over_mqtt::Error::Mqtt)?;
         let publisher = client.publisher().clone();
         tokio::spawn(run(client, to_program));
-        Ok(Session {
+        Ok(ClassicClient {
             publisher,
             calls,
             events: Mutex::new(events),

@@ -21,7 +21,7 @@ use raft::{Durable, NodeKey};
 use raft_over_mqtt::__private::{ClientId, clock, random};
 use raft_over_mqtt::{Error, Result};
 use replica::{
-    Config, Effect, Event, HEADER, Input, KeyRing, Link, Name, Publish, Replica, Session,
+    Config, Effect, Event, HEADER, Input, KeyRing, Link, LinkSession, Name, Publish, Replica,
     SessionPlan, StopReason, Topics,
 };
 
@@ -132,14 +132,14 @@ impl TestMessages {
         let client_id = match &self.client_id {
             Some(GivenId::Whole(id)) => id.clone(),
             Some(GivenId::Beginning(id)) => format!("{id}-doctor-{number}"),
-            None => self.plan.client_id(Session::first(number)),
+            None => self.plan.client_id(LinkSession::first(number)),
         };
         (client_id, number)
     }
 
     /// The will of that session, as a node leaves it.
     pub(super) fn will(&mut self, session: u64) -> Will {
-        let Publish { topic, payload, .. } = self.plan.will(Session::first(session));
+        let Publish { topic, payload, .. } = self.plan.will(LinkSession::first(session));
         Will {
             topic,
             payload,
@@ -194,7 +194,7 @@ pub(super) fn process_of(frame: &[u8]) -> Option<([u8; 16], [u8; 16])> {
 }
 
 fn connected() -> Input {
-    Input::Connected(Session::first(1))
+    Input::Connected(LinkSession::first(1))
 }
 
 fn said_on(topic: &str, effects: Vec<Effect>) -> Option<Publish> {

@@ -29,7 +29,7 @@ use crate::reason::DisconnectReason;
 use crate::repeats::IsCurrent;
 use crate::rt;
 use crate::secrets::{Keeper, Secrets};
-use crate::session::{Attempt, Ended, OpenError, Session};
+use crate::session::{Attempt, BrokerConnection, Ended, OpenError};
 
 /// How long [`Publisher::disconnect`] may take to flush what is queued and say goodbye.
 pub const DISCONNECT_DEADLINE: Duration = Duration::from_secs(1);
@@ -760,7 +760,7 @@ impl Runner {
     }
 
     /// An error comes with whether the will was to be retained.
-    async fn open(&mut self) -> Option<Result<Session, (OpenError, bool)>> {
+    async fn open(&mut self) -> Option<Result<BrokerConnection, (OpenError, bool)>> {
         if self.last_epoch > SessionEpoch(0)
             && let Some(detail) = self.secrets.refresh(&self.options).await
         {
@@ -801,14 +801,14 @@ impl Runner {
     }
 
     /// Ends a session that is to be followed by a better one; the broker sends no will.
-    async fn leave(&mut self, mut session: Session) {
+    async fn leave(&mut self, mut session: BrokerConnection) {
         select! {
             _ = timeout_at(Instant::now() + DISCONNECT_DEADLINE, session.say_goodbye()) => {}
             _ = self.stop.changed() => {}
         }
     }
 
-    async fn drive(&mut self, mut session: Session) -> Ended {
+    async fn drive(&mut self, mut session: BrokerConnection) -> Ended {
         let since = Instant::now();
         self.subscribes_at_qos_0 = false;
         // Only now, because a connection that is merely stalled is worth keeping until a new one works.

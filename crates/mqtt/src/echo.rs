@@ -13,7 +13,7 @@ use crate::link::SessionSetup;
 use crate::negotiation::Objection;
 use crate::options::Qos;
 use crate::reason::DisconnectReason;
-use crate::session::{Attempt, OpenError, Session};
+use crate::session::{Attempt, BrokerConnection, OpenError};
 
 /// How long a test message may take to come back, unless opening its session took longer.
 const ECHO_TIMEOUT: Duration = Duration::from_secs(1);
@@ -87,7 +87,7 @@ enum Echo {
 }
 
 /// Publishes under `topic`, to which the session is subscribed, and ends the session.
-async fn echo(mut session: Session, topic: &str, patience: Duration) -> Echo {
+async fn echo(mut session: BrokerConnection, topic: &str, patience: Duration) -> Echo {
     let came = match timeout(patience, session.echo(topic)).await {
         Ok(Ok(came)) if came == topic => Echo::Same,
         Ok(Ok(_)) => Echo::Changed,

@@ -79,7 +79,7 @@ pub use protocol::channel::frame::{FrameError, HEADER, MAX_FRAME, VERSION};
 pub use protocol::channel::keys::{
     ClusterId, ClusterKey, Incarnation, KEY_BYTES, KeyError, KeyRing, hex,
 };
-pub use protocol::channel::link::{Link, Session};
+pub use protocol::channel::link::{Link, LinkSession};
 pub use protocol::channel::peers::MAX_PEERS;
 pub use protocol::channel::refused::Refused;
 pub use protocol::hash::{digest, sha256};

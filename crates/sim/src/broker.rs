@@ -869,9 +869,9 @@ fn packet_size(publish: &Publish) -> usize {
 }
 
 /// A session as the process itself names it.
-pub(crate) fn named(link: usize, epoch: u64) -> replica::Session {
+pub(crate) fn named(link: usize, epoch: u64) -> replica::LinkSession {
     let link = replica::Link::new(link).expect("few brokers");
-    replica::Session { link, epoch }
+    replica::LinkSession { link, epoch }
 }
 
 fn input(link: usize, delivery: Delivery) -> (Input, Option<&'static str>) {

@@ -5,7 +5,7 @@
 
 use std::collections::VecDeque;
 
-use replica::{Input, Link, Publish, Session};
+use replica::{Input, Link, LinkSession, Publish};
 
 use crate::broker::matches;
 use crate::event::{Event, MS, Micros};
@@ -127,7 +127,7 @@ impl World {
             let end = &mut self.pair.path.ends[host];
             end.epoch += 1;
             let (link, epoch) = (Link::DIRECT, end.epoch);
-            Session { link, epoch }
+            LinkSession { link, epoch }
         });
         for host in 0..2 {
             let (will, filters) = self.hosts[host].session_needs(sessions[host]);

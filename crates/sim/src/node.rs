@@ -159,7 +159,7 @@ impl Host {
 
     pub(crate) fn session_needs(
         &self,
-        session: replica::Session,
+        session: replica::LinkSession,
     ) -> (Option<Publish>, Vec<String>) {
         match &self.process {
             Some(Process::Node(_, plan)) => (Some(plan.will(session)), plan.subscriptions().into()),

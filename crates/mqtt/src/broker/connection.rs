@@ -46,7 +46,7 @@ pub(super) async fn serve(hub: Arc<Hub>, from: Reader, to: Writer) {
     let news = Arc::new(Notify::new());
     let number = hub.join(protocol, connect, news.clone());
     // Also when the task ends because the broker does.
-    let session = Session {
+    let session = ConnectedClient {
         hub,
         number,
         protocol,
@@ -102,20 +102,20 @@ impl Incoming {
     }
 }
 
-struct Session {
+struct ConnectedClient {
     hub: Arc<Hub>,
     number: ClientNumber,
     protocol: Protocol,
     quirks: BrokerQuirks,
 }
 
-impl Drop for Session {
+impl Drop for ConnectedClient {
     fn drop(&mut self) {
         self.hub.leave(self.number);
     }
 }
 
-impl Session {
+impl ConnectedClient {
     async fn receive(&self, mut incoming: Incoming, silence: Duration) -> Result<(), Ended> {
         // Messages at QoS 2 that are passed on, and may come again until the client knows it.
         let mut passed_on = HashSet::new();

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
 
-use super::Session;
+use super::BrokerConnection;
 use crate::addresses::{Avoided, resolve};
 use crate::direct::dial::as_client;
 use crate::direct::login::Pass;
@@ -50,7 +50,7 @@ pub(crate) struct Attempt<'a> {
 
 impl Attempt<'_> {
     /// Connects and subscribes.
-    pub(crate) async fn open(&self, setup: &SessionSetup) -> Result<Session, OpenError> {
+    pub(crate) async fn open(&self, setup: &SessionSetup) -> Result<BrokerConnection, OpenError> {
         setup.validate()?;
         if let Some(pass) = &self.options.pass {
             return self.open_with_node(pass, setup).await;
@@ -77,7 +77,7 @@ impl Attempt<'_> {
         &self,
         pass: &Pass,
         setup: &SessionSetup,
-    ) -> Result<Session, OpenError> {
+    ) -> Result<BrokerConnection, OpenError> {
         let limit = self.patience;
         let mut progress = Opening {
             doing: "connecting",
@@ -86,7 +86,7 @@ impl Attempt<'_> {
         };
         let opening = async {
             let stream = as_client(self.options, pass).await?;
-            Session::open(self, setup, stream, &mut progress).await
+            BrokerConnection::open(self, setup, stream, &mut progress).await
         };
         let opened = timeout(limit, opening).await;
         let doing = progress.doing;
@@ -102,7 +102,7 @@ impl Attempt<'_> {
         route: &Route<'_>,
         setup: &SessionSetup,
         progress: &mut Opening,
-    ) -> Result<Session, OpenError> {
+    ) -> Result<BrokerConnection, OpenError> {
         let addresses = self.look_up(route).await?;
         let result = self
             .open_in_time(route, setup, addresses.clone(), progress)
@@ -147,7 +147,7 @@ impl Attempt<'_> {
         setup: &SessionSetup,
         addresses: Vec<SocketAddr>,
         progress: &mut Opening,
-    ) -> Option<Result<Session, OpenError>> {
+    ) -> Option<Result<BrokerConnection, OpenError>> {
         let started = Instant::now();
         let connected_at = std::sync::OnceLock::new();
         let tls = self.secrets.tls.as_ref();
@@ -177,7 +177,7 @@ impl Attempt<'_> {
         let dialed_in = started.elapsed();
         progress.limit = self.patience.max(OPENING_DIALS * dialed_in);
         let left = progress.limit.saturating_sub(dialed_in);
-        let opening = Session::open(self, setup, stream, progress);
+        let opening = BrokerConnection::open(self, setup, stream, progress);
         timeout(left, opening).await.ok()
     }
 

@@ -84,7 +84,7 @@ pub(crate) enum Ended {
     Lost(DisconnectReason),
 }
 
-pub(crate) struct Session {
+pub(crate) struct BrokerConnection {
     epoch: SessionEpoch,
     host: String,
     /// The broker runs on this machine.
@@ -160,7 +160,7 @@ enum Awaited {
     PingResp,
 }
 
-impl Session {
+impl BrokerConnection {
     async fn open(
         attempt: &Attempt<'_>,
         setup: &SessionSetup,

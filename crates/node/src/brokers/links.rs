@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use mqtt::{Event, Events, LimitSource, PublishError, Publisher, Qos, SessionSetup};
-use replica::{Link, Session};
+use replica::{Link, LinkSession};
 
 use crate::brokers::connection::Mqtt;
 use crate::error::{Error, Result};
@@ -34,7 +34,7 @@ impl Links {
     /// Starts a session with each broker. `setup` is asked for at each CONNECT.
     pub(crate) fn connect(
         mqtt: Mqtt,
-        setup: impl Fn(Session) -> SessionSetup + Clone + Send + 'static,
+        setup: impl Fn(LinkSession) -> SessionSetup + Clone + Send + 'static,
     ) -> Result<Links> {
         let brokers = mqtt.brokers.len();
         let mut links = Links {
@@ -53,10 +53,10 @@ impl Links {
         &mut self,
         link: Link,
         options: mqtt::Options,
-        setup: impl Fn(Session) -> SessionSetup + Send + 'static,
+        setup: impl Fn(LinkSession) -> SessionSetup + Send + 'static,
     ) -> Result<()> {
         let (publisher, events) = mqtt::connect(options, move |epoch| {
-            setup(Session {
+            setup(LinkSession {
                 link,
                 epoch: epoch.0,
             })

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use mqtt::{Event, Events, Publisher, Qos};
-use replica::{Name, Session, SessionPlan};
+use replica::{LinkSession, Name, SessionPlan};
 
 use crate::brokers::client_id::ClientId;
 use crate::error::{Error, Result};
@@ -22,7 +22,7 @@ pub fn checked(what: &'static str, text: &str) -> Result<Name> {
 pub(crate) fn session(
     plan: &SessionPlan,
     client_id: Option<&ClientId>,
-    session: Session,
+    session: LinkSession,
     subscriptions: Vec<(String, Qos)>,
 ) -> mqtt::SessionSetup {
     let will = plan.will(session);

@@ -4,7 +4,7 @@ use std::fmt;
 use std::time::Duration;
 
 use mqtt::{Event, Qos, SessionSetup};
-use replica::{Link, Session};
+use replica::{Link, LinkSession};
 use tokio::time::timeout;
 
 use crate::brokers::connection::Mqtt;
@@ -84,7 +84,7 @@ impl TopicWatch {
         }
         let mqtt = mqtt.beside()?;
         let (given, drawn) = (mqtt.client_id.clone(), u64::from_be_bytes(random()?));
-        let links = Links::connect(mqtt, move |Session { link, epoch }| {
+        let links = Links::connect(mqtt, move |LinkSession { link, epoch }| {
             let id = match &given {
                 Some(id) => id.of(link),
                 None => format!("check-{drawn:016x}-{}-{epoch}", link.place()),

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use mqtt::direct::{BROKER_WAIT, is_listening};
 use mqtt::{Qos, SessionSetup};
-use replica::{ClientPlan, KeyRing, Link, Session};
+use replica::{ClientPlan, KeyRing, Link, LinkSession};
 
 use crate::brokers::client_id::ClientId;
 use crate::brokers::connection::Mqtt;
@@ -79,7 +79,7 @@ pub(super) fn broker_wait(message: &mqtt::Incoming) -> Option<Duration> {
 fn setup(
     plan: ClientPlan,
     id: Option<ClientId>,
-) -> impl Fn(Session) -> SessionSetup + Clone + Send {
+) -> impl Fn(LinkSession) -> SessionSetup + Clone + Send {
     move |session| {
         let id = match &id {
             Some(id) => id.of(session.link),

@@ -11,7 +11,7 @@ use litemap::LiteMap;
 use mqtt::direct::{Hub, HubEvent, HubSetup, Listener, Peer};
 use raft::NodeKey;
 use replica::{
-    Announced, Input, KeyRing, Link, Name, Publish, Replica, Session, SessionPlan, Topics,
+    Announced, Input, KeyRing, Link, LinkSession, Name, Publish, Replica, SessionPlan, Topics,
 };
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinHandle, JoinSet};
@@ -285,8 +285,8 @@ impl DirectPaths {
         self.inputs.push(Input::Connected(self.session()));
     }
 
-    fn session(&self) -> Session {
-        Session {
+    fn session(&self) -> LinkSession {
+        LinkSession {
             link: Link::DIRECT,
             epoch: self.epoch,
         }

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use mqtt::{Event, Events, Publisher, Qos, rt};
-use replica::{KeyRing, ObserverInput, Session, Tags};
+use replica::{KeyRing, LinkSession, ObserverInput, Tags};
 use tokio::task::JoinHandle;
 
 use crate::boxed::boxed;
@@ -77,7 +77,7 @@ impl Observer {
         let mut options = mqtt.heard_on(&plan.own_topic()).first();
         options.connect_timeout = options.connect_timeout.max(CONNECT_TIMEOUT);
         let (publisher, events) = mqtt::connect(options, move |epoch| {
-            let session = Session::first(epoch.0);
+            let session = LinkSession::first(epoch.0);
             let subscriptions = subscriptions(&filters, Qos::AtMostOnce);
             setup::session(&plan, client_id.as_ref(), session, subscriptions)
         })?;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use litemap::LiteMap;
 use mqtt::{DisconnectReason, PublishError, Qos};
 use raft::Time;
-use replica::{Input, Link, Publish, Replica, Session};
+use replica::{Input, Link, LinkSession, Publish, Replica};
 
 use crate::brokers::flag_topics::FlagTopics;
 use crate::brokers::links::{self, Links, Reached};
@@ -127,7 +127,7 @@ impl BrokerSessions {
                     let broker = self.broker(link);
                     self.log.info(&format!("connected to {broker}"));
                 }
-                let session = Session {
+                let session = LinkSession {
                     link,
                     epoch: epoch.0,
                 };

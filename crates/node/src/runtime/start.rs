@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use mqtt::rt;
 use raft::NodeKey;
 use replica::{
-    Bequest, Config, KeyRing, Metric, Name, Plan, Replica, Session, SessionPlan, Storage, Tags,
+    Bequest, Config, KeyRing, LinkSession, Metric, Name, Plan, Replica, SessionPlan, Storage, Tags,
     Tiebreaker, Topics,
 };
 use store::{RealDisk, Store, StoreOptions};
@@ -618,11 +618,15 @@ impl NodeBuilder {
             shared: Arc::clone(shared),
         };
         let brokers = connected.brokers.iter().zip(connected.links.publishers());
-        let brokers = Vec::from_iter(brokers.map(|(options, (link, publisher))| Broker {
-            link,
-            publisher,
-            options,
-            random_id: connected.drawn_ids.client_id(Session { link, epoch: 0 }),
+        let brokers = Vec::from_iter(brokers.map(|(options, (link, publisher))| {
+            Broker {
+                link,
+                publisher,
+                options,
+                random_id: connected
+                    .drawn_ids
+                    .client_id(LinkSession { link, epoch: 0 }),
+            }
         }));
         let extensions = checked.integrations.extensions.iter_mut();
         extensions

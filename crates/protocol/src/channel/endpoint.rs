@@ -18,7 +18,7 @@ use raft::NodeKey;
 
 use crate::channel::frame::{Destination, Sealer, VERSION};
 use crate::channel::keys::{ClusterId, Incarnation, KeyRing, Nonces};
-use crate::channel::link::Session;
+use crate::channel::link::LinkSession;
 use crate::channel::parts::{ANY_PACKET, Assembly, LEAST_PACKET};
 use crate::channel::peers::Peers;
 use crate::channel::speaker::Speaker;
@@ -235,7 +235,7 @@ impl Endpoint {
     }
 
     /// This process in one of its sessions, as its statuses name it.
-    pub fn speaker(&self, session: Session) -> Speaker<'_> {
+    pub fn speaker(&self, session: LinkSession) -> Speaker<'_> {
         Speaker {
             root: self.topics.root(),
             name: &self.name,

@@ -58,19 +58,19 @@ impl fmt::Display for Link {
     }
 }
 
-/// One session of a process.
+/// Identifies one of a process's sessions: the link, and the number of the connection on it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Session {
+pub struct LinkSession {
     /// With which broker.
     pub link: Link,
     /// Which of its sessions with it; later ones are greater.
     pub epoch: u64,
 }
 
-impl Session {
+impl LinkSession {
     /// A session with the only broker, or the first of several.
-    pub fn first(epoch: u64) -> Session {
-        Session {
+    pub fn first(epoch: u64) -> LinkSession {
+        LinkSession {
             link: Link::FIRST,
             epoch,
         }
@@ -78,7 +78,7 @@ impl Session {
 
     /// The session of this process as wills and leaders name it.
     pub fn id(self, incarnation: Incarnation) -> SessionId {
-        let Session { link, epoch } = self;
+        let LinkSession { link, epoch } = self;
         let mut bytes = incarnation.0.to_vec();
         bytes.extend(epoch.to_be_bytes());
         if link != Link::FIRST {
@@ -92,7 +92,7 @@ impl Session {
 }
 
 /// As a status spells it: the epoch, and the link if it is not the first.
-impl fmt::Display for Session {
+impl fmt::Display for LinkSession {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.link {
             Link::FIRST => self.epoch.fmt(f),
@@ -107,7 +107,7 @@ pub struct Live(LiteMap<Link, u64>);
 
 impl Live {
     /// A session came up, in place of any other with that broker.
-    pub fn open(&mut self, session: Session) {
+    pub fn open(&mut self, session: LinkSession) {
         self.0.insert(session.link, session.epoch);
     }
 
@@ -127,13 +127,13 @@ impl Live {
     }
 
     /// Whether this session is open.
-    pub fn contains(&self, session: Session) -> bool {
+    pub fn contains(&self, session: LinkSession) -> bool {
         self.0.get(&session.link) == Some(&session.epoch)
     }
 
     /// Iterates over the open sessions.
-    pub fn iter(&self) -> impl Iterator<Item = Session> + '_ {
-        let session = |(link, epoch): (&Link, &u64)| Session {
+    pub fn iter(&self) -> impl Iterator<Item = LinkSession> + '_ {
+        let session = |(link, epoch): (&Link, &u64)| LinkSession {
             link: *link,
             epoch: *epoch,
         };
@@ -141,7 +141,7 @@ impl Live {
     }
 
     /// Any of them, that with a broker first; before the first, one that never was.
-    pub fn any(&self) -> Session {
+    pub fn any(&self) -> LinkSession {
         self.iter().next().unwrap_or_default()
     }
 
@@ -159,7 +159,7 @@ mod tests {
     fn every_live_session_has_its_id() {
         let (mut live, incarnation) = (Live::default(), Incarnation([7; 16]));
         let link = Link::new(1).unwrap();
-        let sessions = [Session::first(1), Session { link, epoch: 1 }];
+        let sessions = [LinkSession::first(1), LinkSession { link, epoch: 1 }];
         sessions.into_iter().for_each(|it| live.open(it));
         let ids = live.ids(incarnation);
         assert!(sessions.iter().all(|it| ids.contains(it.id(incarnation))));

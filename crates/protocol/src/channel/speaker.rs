@@ -3,7 +3,7 @@
 use raft::NodeKey;
 
 use crate::channel::keys::Incarnation;
-use crate::channel::link::Session;
+use crate::channel::link::LinkSession;
 use crate::name::Name;
 
 /// The process and session that a status describes.
@@ -18,5 +18,5 @@ pub struct Speaker<'a> {
     /// Identifies this process among the node's restarts.
     pub incarnation: Incarnation,
     /// The connection that the status is about.
-    pub session: Session,
+    pub session: LinkSession,
 }

@@ -30,7 +30,7 @@ pub const MAX_SESSIONS_BYTES: usize = 16 << 20;
 /// All sessions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Sessions {
-    sessions: BTreeMap<ClientId, Session>,
+    sessions: BTreeMap<ClientId, ClientRecord>,
     /// By their last write, which no two share.
     by_last_write: BTreeMap<Index, ClientId>,
     bytes: usize,
@@ -38,9 +38,9 @@ pub struct Sessions {
     forgotten: Index,
 }
 
-/// What is remembered of one client.
+/// One client's recent answers, by which a retried write is applied only once.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Encode, Decode)]
-pub(crate) struct Session {
+pub(crate) struct ClientRecord {
     /// Requests below this one are settled.
     #[n(0)]
     settled: RequestNumber,
@@ -199,7 +199,7 @@ impl Sessions {
     pub(crate) fn raised(&self, by: u64) -> Sessions {
         let raise = |index: Index| Index(index.0 + by);
         let sessions = self.sessions.iter().map(|(client, session)| {
-            let session = Session {
+            let session = ClientRecord {
                 last_write: raise(session.last_write),
                 ..session.clone()
             };
@@ -213,7 +213,7 @@ impl Sessions {
     /// The sessions of a snapshot.
     pub(crate) fn restored(
         forgotten: Index,
-        sessions: impl IntoIterator<Item = (ClientId, Session)>,
+        sessions: impl IntoIterator<Item = (ClientId, ClientRecord)>,
     ) -> Sessions {
         let mut restored = Sessions {
             forgotten,
@@ -236,19 +236,19 @@ impl Sessions {
         self.sessions.len()
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (&ClientId, &Session)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&ClientId, &ClientRecord)> {
         self.sessions.iter()
     }
 }
 
-impl Session {
+impl ClientRecord {
     pub(crate) fn of(
         settled: RequestNumber,
         answers: impl Iterator<Item = (RequestNumber, Answer)>,
         last_write: Index,
-    ) -> Session {
+    ) -> ClientRecord {
         let kept = |(number, answer)| (number, Kept::from(answer));
-        Session {
+        ClientRecord {
             settled,
             answers: answers.map(kept).collect(),
             last_write,

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use protocol::channel::endpoint::{Endpoint, Publish};
-use protocol::channel::link::{Link, Live, Session};
+use protocol::channel::link::{Link, LinkSession, Live};
 use raft::Time;
 
 use crate::announcer::Announcer;
@@ -65,7 +65,7 @@ impl Announcer {
         &self,
         cx: &Context,
         condition: &Condition,
-        session: Session,
+        session: LinkSession,
     ) -> Bytes {
         let Endpoint { ring, .. } = &cx.endpoint;
         let speaker = cx.endpoint.speaker(session);
@@ -138,8 +138,8 @@ impl Announcer {
             self.status.count += 1;
             self.status.published = Some(condition.clone());
         }
-        let due = |session: &Session| everywhere || !self.status.sessions.contains(*session);
-        let due: Vec<Session> = cx.live.iter().filter(due).collect();
+        let due = |session: &LinkSession| everywhere || !self.status.sessions.contains(*session);
+        let due: Vec<LinkSession> = cx.live.iter().filter(due).collect();
         for session in due {
             self.status.sessions.open(session);
             let payload = self.signed_status(cx, condition, session);

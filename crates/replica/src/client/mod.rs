@@ -18,7 +18,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use protocol::channel::endpoint::{Endpoint, Incoming, Publish};
 use protocol::channel::keys::{ClusterId, Incarnation, KeyRing, Nonces};
-use protocol::channel::link::{Link, Session};
+use protocol::channel::link::{Link, LinkSession};
 use protocol::channel::refused::Refused;
 use protocol::leader_record::LeaderRecord;
 use protocol::name::{CLIENT_PREFIX, Name};
@@ -217,8 +217,8 @@ pub struct ClientPlan {
 
 impl ClientPlan {
     /// The MQTT client id.
-    pub fn client_id(&self, session: Session) -> String {
-        let Session { link, epoch } = session;
+    pub fn client_id(&self, session: LinkSession) -> String {
+        let LinkSession { link, epoch } = session;
         match link {
             Link::FIRST => format!("{}-{epoch}", self.name),
             link => format!("{}-{link}-{epoch}", self.name),

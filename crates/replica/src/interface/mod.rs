@@ -15,7 +15,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use protocol::channel::endpoint::{Announced, Publish};
 use protocol::channel::keys::KeyRing;
-use protocol::channel::link::{Link, Session};
+use protocol::channel::link::{Link, LinkSession};
 use protocol::name::{Metric, Name};
 use protocol::state::{Cursor, KeyRange, Watched};
 use protocol::tags::Tags;
@@ -81,7 +81,7 @@ pub enum Input {
     /// in this way.
     DirectNeighbours(Vec<Announced>),
     /// A session with a broker is up and subscribed.
-    Connected(Session),
+    Connected(LinkSession),
     /// The session with this broker is gone.
     Disconnected(Link),
     /// All connected brokers accept packets of this many bytes.

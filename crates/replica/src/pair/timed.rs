@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use protocol::channel::frame::Header;
-use protocol::channel::link::{Link, Session};
+use protocol::channel::link::{Link, LinkSession};
 use protocol::leader_record::LeaderRecord;
 use protocol::name::Name;
 use protocol::topic::Topic;
@@ -188,7 +188,7 @@ impl Pair {
 
     // Inputs.
 
-    pub(crate) fn on_connected(&mut self, node: &Situation<'_>, session: Session) {
+    pub(crate) fn on_connected(&mut self, node: &Situation<'_>, session: LinkSession) {
         // The peer's retained status counts until its frames have had time to arrive.
         (self.sign_at, self.foreign_leader_at) = (Some(node.now), Some(node.now));
         let Some(timed) = &mut self.timed else { return };

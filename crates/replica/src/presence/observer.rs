@@ -19,7 +19,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use protocol::channel::endpoint::{Endpoint, Publish};
 use protocol::channel::keys::{KeyRing, Nonces};
-use protocol::channel::link::Session;
+use protocol::channel::link::LinkSession;
 use protocol::name::{Metric, Name};
 use protocol::tags::Tags;
 use protocol::topic::{PrefixError, Topic, Topics};
@@ -206,7 +206,7 @@ impl Observer {
         };
         Status::online(
             &self.endpoint.ring,
-            self.endpoint.speaker(Session::first(epoch)),
+            self.endpoint.speaker(LinkSession::first(epoch)),
             self.births,
             &condition,
         )

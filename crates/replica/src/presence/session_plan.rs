@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use protocol::channel::endpoint::{Endpoint, Publish};
 use protocol::channel::keys::{Incarnation, KeyRing};
-use protocol::channel::link::{Link, Session};
+use protocol::channel::link::{Link, LinkSession};
 use protocol::channel::speaker::Speaker;
 use protocol::name::Name;
 use protocol::topic::Topics;
@@ -51,9 +51,9 @@ impl SessionPlan {
 
     /// The MQTT client id: no two sessions share one, so that no broker ever takes a session
     /// over (a takeover can suppress a will).
-    pub fn client_id(&self, session: Session) -> String {
+    pub fn client_id(&self, session: LinkSession) -> String {
         let incarnation = self.incarnation.to_string();
-        let Session { link, epoch } = session;
+        let LinkSession { link, epoch } = session;
         match link {
             Link::FIRST => format!("{}-{}-{epoch}", self.name, &incarnation[..8]),
             // Two brokers of the list may be one.
@@ -62,7 +62,7 @@ impl SessionPlan {
     }
 
     /// The Last Will.
-    pub fn will(&self, session: Session) -> Publish {
+    pub fn will(&self, session: LinkSession) -> Publish {
         self.status(Status::will(
             &self.ring,
             self.speaker(session),
@@ -71,7 +71,7 @@ impl SessionPlan {
     }
 
     /// The status that a node publishes instead of its will when it is stopped.
-    pub(crate) fn farewell(&self, session: Session) -> Publish {
+    pub(crate) fn farewell(&self, session: LinkSession) -> Publish {
         self.status(Status::farewell(
             &self.ring,
             self.speaker(session),
@@ -79,7 +79,7 @@ impl SessionPlan {
         ))
     }
 
-    fn speaker(&self, session: Session) -> Speaker<'_> {
+    fn speaker(&self, session: LinkSession) -> Speaker<'_> {
         Speaker {
             root: self.topics.root(),
             name: &self.name,

@@ -2,7 +2,7 @@
 
 use litemap::LiteMap;
 use protocol::channel::keys::Incarnation;
-use protocol::channel::link::{Link, Session};
+use protocol::channel::link::{Link, LinkSession};
 use raft::{NodeKey, Time};
 
 use crate::presence::status::Claim;
@@ -20,7 +20,7 @@ impl EndedProcess {
     /// Whether this birth is of a session that may be over: a slow broker, a bridge or a broker that was
     /// down brings births of any of its sessions, and also of those that this node has not heard of.
     pub(super) fn covers(&self, birth: &Claim) -> bool {
-        let Session { link, epoch } = birth.session;
+        let LinkSession { link, epoch } = birth.session;
         let last = self.epochs.get(&link);
         self.process == birth.process() && last.is_none_or(|last| epoch <= *last)
     }
@@ -49,7 +49,7 @@ impl Announcement {
     }
 
     /// A birth of this session came over this link of ours.
-    pub(super) fn hear(&mut self, Session { link, epoch }: Session, over: Link) {
+    pub(super) fn hear(&mut self, LinkSession { link, epoch }: LinkSession, over: Link) {
         let heard = self.sessions.entry(link).or_insert(SeenSession {
             epoch,
             over: LiteMap::new(),
@@ -64,19 +64,19 @@ impl Announcement {
     }
 
     /// Whether no session as late as this one was heard of.
-    pub(super) fn is_new(&self, Session { link, epoch }: Session) -> bool {
+    pub(super) fn is_new(&self, LinkSession { link, epoch }: LinkSession) -> bool {
         let heard = self.sessions.get(&link);
         heard.is_none_or(|heard| heard.epoch < epoch)
     }
 
     /// Whether a later session than this one was heard of.
-    pub(super) fn is_later_than(&self, Session { link, epoch }: Session) -> bool {
+    pub(super) fn is_later_than(&self, LinkSession { link, epoch }: LinkSession) -> bool {
         let heard = self.sessions.get(&link);
         heard.is_some_and(|heard| epoch < heard.epoch)
     }
 
     /// This session has ended. False if it was not known to be there.
-    pub(super) fn end(&mut self, session: Session) -> bool {
+    pub(super) fn end(&mut self, session: LinkSession) -> bool {
         let heard = self.sessions.get_mut(&session.link);
         heard.is_some_and(|heard| !std::mem::take(&mut heard.over).is_empty())
     }

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use protocol::channel::keys::{Incarnation, KeyRing, hex, hex_decode};
-use protocol::channel::link::{Link, Session};
+use protocol::channel::link::{Link, LinkSession};
 use protocol::channel::refused::Refused;
 use protocol::channel::speaker::Speaker;
 use protocol::name::{Metric, Name};
@@ -57,7 +57,9 @@ pub(crate) struct Status {
     #[serde(default, skip_serializing_if = "Tags::is_empty")]
     tags: Tags,
     /// The signature of all fields above. Despite its name, it has nothing to do with the labels in `tags`.
-    tag: String,
+    /// The signature, which is not one of the labels in `tags`.
+    #[serde(rename = "tag")]
+    signature: String,
     #[serde(default, skip_serializing_if = "String::is_empty")]
     interest: String,
     /// The signature of `tag` and `interest`. Later fields are signed apart, since a release must know all that `tag` covers.
@@ -176,14 +178,14 @@ impl Status {
             term: condition.term,
             metric: condition.metric.sent(),
             tags: condition.tags.clone(),
-            tag: String::new(),
+            signature: String::new(),
             interest: condition.interest.as_str().to_owned(),
             interest_tag: String::new(),
             work: String::new(),
             work_tag: String::new(),
             ephemeral_tag: String::new(),
         };
-        status.tag = ring.tag(&status.tagged(root));
+        status.signature = ring.tag(&status.tagged(root));
         if !status.interest.is_empty() {
             status.interest_tag = ring.tag(&status.tagged_field("interest", &status.interest));
         }
@@ -235,7 +237,7 @@ impl Status {
     }
 
     fn tagged_field(&self, name: &str, value: &str) -> Vec<u8> {
-        format!("{name}\n{}\n{value}", self.tag).into_bytes()
+        format!("{name}\n{}\n{value}", self.signature).into_bytes()
     }
 
     /// Reads a status from the topic of `node` below `root`.
@@ -256,7 +258,7 @@ impl Status {
             value.is_empty() || ring.verify(&status.tagged_field(name, value), tag)
         };
         let is_ephemeral = !status.ephemeral_tag.is_empty();
-        if !ring.verify(&status.tagged(root), &status.tag)
+        if !ring.verify(&status.tagged(root), &status.signature)
             || !is_valid("interest", &status.interest, &status.interest_tag)
             || !is_valid("work", &status.work, &status.work_tag)
             || is_ephemeral && !is_valid("ephemeral", "true", &status.ephemeral_tag)
@@ -269,7 +271,7 @@ impl Status {
         Ok(Claim {
             online: status.state == State::Online,
             incarnation,
-            session: Session {
+            session: LinkSession {
                 link: Link::in_status(status.link).ok_or(Refused::Status)?,
                 epoch: status.epoch,
             },
@@ -289,12 +291,12 @@ impl Status {
     }
 }
 
-/// A status whose tag verified.
+/// A status whose signature is valid.
 #[derive(Clone, Debug)]
 pub(crate) struct Claim {
     pub(super) online: bool,
     pub(super) incarnation: Incarnation,
-    pub(super) session: Session,
+    pub(super) session: LinkSession,
     pub(super) count: u64,
     pub(super) interest: Interest,
     pub(super) offers: Offers,
@@ -308,7 +310,7 @@ impl Claim {
         Claim {
             online: true,
             incarnation: agreed.incarnation,
-            session: Session::first(ADOPTED),
+            session: LinkSession::first(ADOPTED),
             count: 0,
             interest: Interest::Unknown,
             offers: Offers::default(),
@@ -327,7 +329,7 @@ impl Claim {
     }
 
     /// The session that it speaks of.
-    pub(crate) fn session(&self) -> Session {
+    pub(crate) fn session(&self) -> LinkSession {
         self.session
     }
 

@@ -1,7 +1,7 @@
 //! Claims of births and ends, by one and several brokers.
 
 use protocol::channel::keys::KeyRing;
-use protocol::channel::link::Session;
+use protocol::channel::link::LinkSession;
 use protocol::channel::speaker::Speaker;
 use protocol::name::Metric;
 use protocol::tags::Tags;
@@ -22,7 +22,7 @@ fn a_status_with_any_metric_is_read_as_it_was_signed() {
         name: &name,
         key: NodeKey(2),
         incarnation: Incarnation([2; 16]),
-        session: Session::first(1),
+        session: LinkSession::first(1),
     };
     let drawn = (1..testsize::sized(200, 10_000u64))
         .map(|n| f64::from_bits(n.wrapping_mul(0x9e37_79b9_7f4a_7c15)));
@@ -56,7 +56,7 @@ fn who_was_given_up_is_asked_again() {
         name: &me,
         key: NodeKey(1),
         incarnation,
-        session: Session::first(1),
+        session: LinkSession::first(1),
     };
     let other = Speaker {
         name: &name("b"),
@@ -99,7 +99,7 @@ fn who_is_agreed_to_be_gone_is_not_there_again_for_the_next_leader() {
         name: &other,
         key,
         incarnation,
-        session: Session::first(1),
+        session: LinkSession::first(1),
     };
     let ring = KeyRing::insecure();
     let condition = Condition::plain("learner", 1);
@@ -147,7 +147,7 @@ fn who_was_asked_in_vain_is_denied_whoever_claims_its_place() {
             name: &other,
             key: NodeKey(2),
             incarnation: Incarnation([n; 16]),
-            session: Session::first(1),
+            session: LinkSession::first(1),
         };
         let birth = Status::online(&ring, speaker, 1, &condition);
         Status::parse(&ring, speaker.root, &other, &birth).expect("its own birth")
@@ -187,7 +187,7 @@ fn a_successor_is_not_forgotten_with_its_predecessor() {
         name: &me,
         key: NodeKey(1),
         incarnation: Incarnation([1; 16]),
-        session: Session::first(1),
+        session: LinkSession::first(1),
     };
     let [old, new] = [2, 3].map(|n| Speaker {
         name: &other,
@@ -238,11 +238,11 @@ impl Seen {
         }
     }
 
-    fn other(link: Link, epoch: u64) -> Session {
-        Session { link, epoch }
+    fn other(link: Link, epoch: u64) -> LinkSession {
+        LinkSession { link, epoch }
     }
 
-    fn claim(&self, process: u8, session: Session, news: Option<(u64, &'static str)>) -> Claim {
+    fn claim(&self, process: u8, session: LinkSession, news: Option<(u64, &'static str)>) -> Claim {
         let name = name("b");
         let speaker = Speaker {
             root: "raft/plant",
@@ -291,7 +291,7 @@ fn b() -> Link {
 }
 
 /// A follower that has a session with each of two brokers.
-fn seen_by_two_brokers() -> (Seen, [Session; 2]) {
+fn seen_by_two_brokers() -> (Seen, [LinkSession; 2]) {
     let mut seen = Seen::new();
     let sessions = [Seen::other(A, 1), Seen::other(b(), 1)];
     seen.hear(A, seen.claim(1, sessions[0], Some((1, "follower"))));

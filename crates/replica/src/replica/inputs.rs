@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use protocol::channel::endpoint::{Endpoint, Incoming};
 use protocol::channel::frame::FrameError;
-use protocol::channel::link::{Link, Session};
+use protocol::channel::link::{Link, LinkSession};
 use protocol::channel::refused::Refused;
 use protocol::name::Name;
 use protocol::state::Watched;
@@ -144,7 +144,7 @@ impl Replica {
         }
     }
 
-    fn on_connected(&mut self, session: Session) {
+    fn on_connected(&mut self, session: LinkSession) {
         let (was_cut_off, had_broker) = (self.cx.live.is_empty(), self.cx.reaches_broker());
         self.cx.live.open(session);
         if self.cx.is_broker(session.link) {
@@ -203,7 +203,7 @@ impl Replica {
     pub(super) fn announce_sessions(&mut self) {
         let sessions = match self.cx.live.is_empty() && self.can_work() {
             // Consensus does nothing without a session. No real one has the epoch 0.
-            true => raft::Sessions::of(Session::default().id(self.cx.endpoint.incarnation)),
+            true => raft::Sessions::of(LinkSession::default().id(self.cx.endpoint.incarnation)),
             false => self.cx.live.ids(self.cx.endpoint.incarnation),
         };
         self.consensus(raft::Input::Sessions(sessions));

@@ -43,7 +43,7 @@ pub(super) struct Tasks {
     /// The proposed commands whose result is not known yet.
     proposed: BTreeMap<RequestNumber, Proposed>,
     records: Option<RecordLease>,
-    session: Session,
+    session: TaskClient,
 }
 
 struct Task {
@@ -99,7 +99,7 @@ impl RecordLease {
 
 /// The client session of the tasks. Each command is proposed only once.
 #[derive(Default)]
-struct Session {
+struct TaskClient {
     client: Option<ClientId>,
     /// The client that the cluster has forgotten: its commands may still be in the log.
     former: Option<ClientId>,
@@ -113,7 +113,7 @@ struct Session {
 impl Tasks {
     /// Whether a command of this client belongs to a task.
     pub(super) fn owns(&self, client: ClientId) -> bool {
-        let Session {
+        let TaskClient {
             client: own,
             former,
             ..
@@ -415,7 +415,7 @@ impl Server {
         match answer {
             // The command had no effect, so it is proposed again in a new session.
             Answer::SessionForgotten(at) if session.client == Some(client) => {
-                *session = Session {
+                *session = TaskClient {
                     client: None,
                     former: Some(client),
                     known: false,

@@ -51,7 +51,7 @@ pub(super) struct Contact {
     awaited_lease: Duration,
     /// The greatest value that `awaited_lease` has had.
     longest_awaited: Duration,
-    session: Session,
+    session: BrokerContact,
     /// How many sessions this node has had.
     sessions: u32,
     /// The newest confirmed heartbeat, while this node has the right to lead.
@@ -72,7 +72,7 @@ pub(super) struct Contact {
 
 /// The state of the current session with the broker.
 #[derive(Default)]
-struct Session {
+struct BrokerContact {
     started_at: Time,
     /// Since when no other cluster has been heard. `None` once this cluster's leader has ruled one out.
     quiet_since: Option<Time>,
@@ -94,7 +94,7 @@ struct Session {
     notice_at: Option<Time>,
 }
 
-impl Session {
+impl BrokerContact {
     /// Whether a probe has come back that was sent after the leader published its term.
     fn has_recorded_term(&self) -> bool {
         self.first_confirmed_at.is_some() && self.heard_until > self.first_confirmed_at
@@ -112,11 +112,11 @@ impl Contact {
 
     pub(super) fn on_reconnected(&mut self, now: Time) {
         self.sessions = self.sessions.saturating_add(1);
-        self.session = Session {
+        self.session = BrokerContact {
             started_at: now,
             quiet_since: Some(now),
             alive_at: now,
-            ..Session::default()
+            ..BrokerContact::default()
         };
     }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use protocol::channel::link::Session;
+use protocol::channel::link::LinkSession;
 use protocol::wire::{Formation, Holds, to_vec};
 use raft::{Durable, HardState, NodeKey, Raft, Term, Time};
 
@@ -30,7 +30,7 @@ pub(crate) fn voter(config: &Config, voters: &[&str]) -> Context {
     cx.endpoint.join(&formation);
     cx.raft = Some(Raft::new(config.key, cx.options, 7, log, cx.now));
     cx.phase = Phase::Running;
-    cx.live.open(Session::first(1));
+    cx.live.open(LinkSession::first(1));
     let sessions = cx.live.ids(cx.endpoint.incarnation);
     step_raft(&mut cx, raft::Input::Sessions(sessions));
     cx

@@ -5,7 +5,7 @@ use std::time::Duration;
 use raft::NodeKey;
 
 use super::world::{World, cluster_key, name};
-use crate::{Announced, Config, Event, Input, Link, Refused, Replica, Session, Tiebreaker};
+use crate::{Announced, Config, Event, Input, Link, LinkSession, Refused, Replica, Tiebreaker};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -31,7 +31,7 @@ fn replica<'a>(world: &'a mut World, who: &str) -> &'a mut Replica {
 
 fn direct(epoch: u64) -> Input {
     let link = Link::DIRECT;
-    Input::Connected(Session { link, epoch })
+    Input::Connected(LinkSession { link, epoch })
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use protocol::channel::keys::Nonces;
-use protocol::channel::link::{Link, Session};
+use protocol::channel::link::{Link, LinkSession};
 use protocol::name::Metric;
 use testsize::sample;
 
@@ -262,7 +262,7 @@ fn stop_broker(fleet: &mut Fleet, names: &[&str]) {
     let will = first
         .replica
         .session_plan()
-        .will(Session::first(first.epoch));
+        .will(LinkSession::first(first.epoch));
     fleet.world.is_broker_down = true;
     for who in names {
         if *who != names[0] {

@@ -11,7 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use protocol::channel::frame::{Destination, HEADER, Header, OLDEST, Opener, Sealer};
 use protocol::channel::keys::{ClusterId, Incarnation, KeyRing, hex, hex_decode};
-use protocol::channel::link::Session;
+use protocol::channel::link::LinkSession;
 use protocol::channel::speaker::Speaker;
 use protocol::name::Metric;
 use protocol::state::Watched;
@@ -1190,7 +1190,7 @@ fn records() {
         name: &who,
         key: NODE_KEY,
         incarnation: INCARNATION,
-        session: Session::first(3),
+        session: LinkSession::first(3),
     };
     let condition = Condition {
         role: "follower",

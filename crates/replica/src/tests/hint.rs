@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use protocol::channel::link::{Link, Session};
+use protocol::channel::link::{Link, LinkSession};
 use raft::Role;
 use serde_json::Value;
 
@@ -78,7 +78,7 @@ fn a_leader_that_was_replaced_while_it_was_cut_off_says_nothing() {
     world.run(10 * SECOND);
     let old = world.leader().expect("a leader");
     let plan = world.node(old.as_str()).replica.session_plan();
-    let session = Session::first(world.node(old.as_str()).epoch);
+    let session = LinkSession::first(world.node(old.as_str()).epoch);
     world.step(&old, vec![Input::Disconnected(Link::FIRST)]);
     world.publish(plan.will(session));
     // It hears nothing meanwhile.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use protocol::channel::frame::{FrameError, MAX_FRAME};
 use protocol::channel::keys::{Incarnation, KeyRing};
-use protocol::channel::link::{Link, Session};
+use protocol::channel::link::{Link, LinkSession};
 use protocol::channel::peers::{MAX_KEPT_TOTAL, MAX_PEERS};
 use protocol::channel::speaker::Speaker;
 use protocol::wire::{Body, Formation, Holds, NodeStatus, to_vec};
@@ -434,7 +434,7 @@ fn fields_of_a_status_cannot_be_shifted() {
         name: &who,
         key: NodeKey(1),
         incarnation: Incarnation([1; 16]),
-        session: Session::first(1),
+        session: LinkSession::first(1),
     };
     let condition = Condition::plain("leader", 7);
     let birth = Status::online(&ring, speaker, 1, &condition);
@@ -638,7 +638,7 @@ fn floods_stay_within_bounds() {
             name: &who,
             key: NodeKey(n as u128),
             incarnation: Incarnation([3; 16]),
-            session: Session::first(1),
+            session: LinkSession::first(1),
         };
         let status = Status::online(&config.ring, speaker, 1, &condition);
         Input::received(format!("raft/plant/nodes/{who}/status"), status)

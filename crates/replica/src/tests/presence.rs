@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use protocol::channel::keys::KeyRing;
-use protocol::channel::link::{Link, Session};
+use protocol::channel::link::{Link, LinkSession};
 use protocol::name::{Metric, Name};
 use protocol::state::{Cursor, KeyEvent, KeyRange, KeyValue, NODES, RangeRequest, Watched};
 use protocol::tags::Tags;
@@ -30,7 +30,7 @@ fn the_will_of_an_older_session_ends_nobody() {
         .node("c")
         .replica
         .session_plan()
-        .will(Session::first(1));
+        .will(LinkSession::first(1));
     world.connect(&name("c"));
     world.run(SECOND);
     world.inject("b", &old.topic, &old.payload);
@@ -46,7 +46,7 @@ fn a_node_puts_its_own_will_right() {
         .node("c")
         .replica
         .session_plan()
-        .will(Session::first(1));
+        .will(LinkSession::first(1));
     world.publish(will.clone());
     world.run(SECOND);
     let last = world.statuses.iter().rfind(|s| s.topic == will.topic);
@@ -291,7 +291,7 @@ fn a_false_will_is_put_right() {
         .node("o")
         .replica
         .session_plan()
-        .will(Session::first(1));
+        .will(LinkSession::first(1));
     world.publish(will.clone());
     world.run(3 * SECOND);
     let leader = world.leader().expect("elected").to_string();
@@ -336,7 +336,7 @@ fn a_question_that_comes_by_several_brokers_is_answered_once() {
     world.run(3 * SECOND);
     // A false will, so that it is asked.
     let plan = world.node("o").replica.session_plan();
-    world.publish(plan.will(Session::first(1)));
+    world.publish(plan.will(LinkSession::first(1)));
     world.run(3 * SECOND);
     let leader = world.leader().expect("elected");
     let asked = |p: &&Publish| p.topic == format!("raft/plant/roll/o/{leader}");
@@ -359,7 +359,7 @@ fn a_question_that_comes_by_several_brokers_is_answered_once() {
 #[test]
 fn the_round_trip_is_measured_anew_without_a_broker() {
     let mut world = World::formed(&["a", "b", "c"]);
-    let second = Session {
+    let second = LinkSession {
         link: Link::new(1).expect("a second broker"),
         epoch: 1,
     };

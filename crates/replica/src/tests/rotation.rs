@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use protocol::channel::frame::FrameError;
-use protocol::channel::link::Session;
+use protocol::channel::link::LinkSession;
 use protocol::wire::Body;
 use raft::{Durable, NodeKey};
 
@@ -86,7 +86,7 @@ fn a_will_under_the_old_key_is_not_believed_but_noticed() {
             .node(leader.as_str())
             .replica
             .session_plan()
-            .will(Session::first(1));
+            .will(LinkSession::first(1));
         for ring in &rings()[..steps] {
             NODES.iter().for_each(|who| set_ring(&mut world, who, ring));
             world.run(Duration::from_secs(1));

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use protocol::channel::link::{Link, Session};
+use protocol::channel::link::{Link, LinkSession};
 use raft::{Durable, NodeKey};
 
 use super::world::{World, name};
@@ -126,7 +126,7 @@ fn time_without_a_broker_is_no_time_without_a_quorum() {
     world.run(20 * SECOND);
     let lost = |event: &&Event| matches!(event, Event::Trouble(Trouble::NoQuorum { .. }));
     let reports = |world: &World| world.node("a").events.iter().filter(lost).count();
-    world.step(&name("a"), vec![Input::Connected(Session::first(9))]);
+    world.step(&name("a"), vec![Input::Connected(LinkSession::first(9))]);
     assert_eq!(reports(&world), 0, "the others may still be heard");
     world.run(10 * SECOND);
     assert_eq!(reports(&world), 1);

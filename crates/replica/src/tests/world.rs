@@ -10,7 +10,7 @@ use bytes::Bytes;
 use protocol::channel::endpoint::Endpoint;
 use protocol::channel::frame::{Destination, Header, Sealer, VERSION};
 use protocol::channel::keys::{ClusterId, ClusterKey, Incarnation, KEY_BYTES, KeyRing, Nonces};
-use protocol::channel::link::{Link, Session};
+use protocol::channel::link::{Link, LinkSession};
 use protocol::name::Name;
 use protocol::state::Watched;
 use protocol::topic::{Topic, Topics};
@@ -263,7 +263,7 @@ impl World {
         };
         node.epoch += 1;
         let epoch = node.epoch;
-        let mut inputs = vec![found, Input::Connected(Session::first(epoch))];
+        let mut inputs = vec![found, Input::Connected(LinkSession::first(epoch))];
         for (topic, payload) in self.retained.iter().filter(|_| !self.exact_only) {
             inputs.push(Input::Received {
                 over: Link::FIRST,
@@ -283,7 +283,10 @@ impl World {
     pub(super) fn kill(&mut self, who: &str) {
         let node = self.nodes.get_mut(&name(who)).unwrap();
         node.down = true;
-        let will = node.replica.session_plan().will(Session::first(node.epoch));
+        let will = node
+            .replica
+            .session_plan()
+            .will(LinkSession::first(node.epoch));
         self.publish(will);
     }
 

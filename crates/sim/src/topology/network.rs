@@ -6,8 +6,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use raft::{Durable, NodeKey, Time};
 use replica::{
-    Backlog, Config, Effect, Environment, Event, Failover, Input, Link, Name, Plan, Publish,
-    Replica, Session,
+    Backlog, Config, Effect, Environment, Event, Failover, Input, Link, LinkSession, Name, Plan,
+    Publish, Replica,
 };
 use service::{ClusterFacts, ClusterVerdict, ServiceKeys};
 
@@ -18,7 +18,7 @@ use crate::rng::Rng;
 
 const TURN: Duration = Duration::from_millis(10);
 
-const DIRECT: Session = Session {
+const DIRECT: LinkSession = LinkSession {
     link: Link::DIRECT,
     epoch: 1,
 };
@@ -382,7 +382,7 @@ impl Network {
             let node = &mut self.nodes[place];
             node.has_session = false;
             node.inputs.push(Input::Disconnected(Link::FIRST));
-            let will = node.replica.session_plan().will(Session::first(1));
+            let will = node.replica.session_plan().will(LinkSession::first(1));
             self.publish(place, &will);
         }
         let peers = self.nodes[place].peers.iter();
@@ -434,7 +434,7 @@ impl Node {
                 peers.iter().map(|it| name(*it).to_string()).collect(),
             ));
         }
-        let sessions = [Session::first(1)]
+        let sessions = [LinkSession::first(1)]
             .into_iter()
             .chain(peers.first().map(|_| DIRECT));
         inputs.extend(sessions.map(Input::Connected));

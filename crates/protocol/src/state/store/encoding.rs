@@ -13,7 +13,7 @@ use raft::{ClientId, Index};
 use crate::state::large_buffer::LargeBuffer;
 use crate::state::leases::Lease;
 use crate::state::pair::Pair;
-use crate::state::sessions::Session;
+use crate::state::sessions::ClientRecord;
 use crate::state::store::{SNAPSHOT_VERSION, Store};
 use crate::state::{KeyEvent, LeaseId};
 use crate::wire::{Value, append_to};
@@ -32,7 +32,7 @@ pub(crate) struct Encoding {
     leases: VecDeque<(LeaseId, u64)>,
     /// The field between leases and sessions, until it is encoded.
     forgotten: Option<Index>,
-    sessions: VecDeque<(ClientId, Session)>,
+    sessions: VecDeque<(ClientId, ClientRecord)>,
     /// The field between sessions and changes, until it is encoded.
     compacted: Option<u64>,
     events: VecDeque<KeyEvent>,

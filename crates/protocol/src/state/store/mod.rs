@@ -23,7 +23,7 @@ use crate::state::history::History;
 use crate::state::leases::{Leases, MAX_LEASES};
 use crate::state::pair::{PAIR_OVERHEAD, Pair, cost};
 use crate::state::reserved::{MISSING_WRITES, TOKEN_CLOCK, TOKEN_FLOOR};
-use crate::state::sessions::{Introduction, Session, Sessions};
+use crate::state::sessions::{ClientRecord, Introduction, Sessions};
 use crate::state::store::draft::{Draft, Failed, SizeChange};
 use crate::state::store::encoding::Encoding;
 use crate::state::token_clock::WallClock;
@@ -697,7 +697,7 @@ impl Store {
         let mut restored = BTreeMap::new();
         for _ in 0..sessions {
             let client: ClientId = decoder.decode()?;
-            let session: Session = decoder.decode()?;
+            let session: ClientRecord = decoder.decode()?;
             restored.insert(client, session);
         }
         store.sessions = Sessions::restored(forgotten, restored);
@@ -752,7 +752,7 @@ impl Store {
             let (settled, answers, last_write): First = decoder.decode()?;
             let answers = answers.into_iter();
             let answers = answers.map(|(number, written)| (number, Answer::Written(written)));
-            restored.insert(client, Session::of(settled, answers, last_write));
+            restored.insert(client, ClientRecord::of(settled, answers, last_write));
         }
         store.sessions = Sessions::restored(Index(0), restored);
         Ok(store)

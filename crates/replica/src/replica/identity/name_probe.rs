@@ -364,7 +364,7 @@ fn last_index(durable: &Durable) -> Index {
 #[cfg(test)]
 mod tests {
     use protocol::channel::endpoint::Publish;
-    use protocol::channel::link::Session;
+    use protocol::channel::link::LinkSession;
     use protocol::wire::{Formation, Holds, to_vec};
     use raft::{Entry, HardState, Payload, Term};
 
@@ -382,7 +382,7 @@ mod tests {
 
     fn connect(node: &mut Replica, place: usize, now: Time) -> Vec<Publish> {
         let link = Link::new(place).expect("few brokers");
-        let session = Session { link, epoch: 1 };
+        let session = LinkSession { link, epoch: 1 };
         said(node.step([Input::Connected(session)], idle_at(now)))
     }
 
