@@ -14,6 +14,7 @@ lint:
     cargo fmt --all --check
     cargo clippy --workspace --all-targets --all-features --locked -- -D warnings
     cargo clippy -p mqraft --no-default-features --locked -- -D warnings
+    cargo clippy -p raft-over-mqtt --no-default-features --locked -- -D warnings
     fuzz/run.sh check
     RUSTDOCFLAGS="-D warnings" cargo doc --workspace --all-features --no-deps --locked
 
