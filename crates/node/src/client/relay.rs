@@ -1,4 +1,4 @@
-//! The task behind a client that goes through a node on its machine; `handle/local_clients.rs` is the other end.
+//! The task behind a client that goes through a node on its machine; `node/local_clients.rs` is the other end.
 //!
 //! A node may die while its clients hold claims, which they then still have to renew and to release. So when the
 //! socket ends, this task becomes that of an ordinary client, behind the same handles. It then talks only to the
