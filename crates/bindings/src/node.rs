@@ -19,7 +19,7 @@ use crate::stall::Stall;
 const EVENTS: usize = 1_024;
 
 /// How long a node steps down by default.
-const STEP_DOWN: Duration = Duration::from_secs(60);
+const STEP_DOWN: Duration = Duration::from_mins(1);
 
 /// A node that another language has started.
 pub(crate) struct Node {

@@ -12,7 +12,7 @@ use tokio::time::{Instant, timeout_at};
 
 /// The pause after a session's end, longer than any examination. Where a user has one session, one that came back
 /// would end its successor.
-const NEVER: Duration = Duration::from_secs(7 * 24 * 3_600);
+const NEVER: Duration = Duration::from_hours(7 * 24);
 
 pub(super) struct TestSession {
     publisher: Publisher,

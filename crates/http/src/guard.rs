@@ -57,7 +57,7 @@ impl Allowance {
     fn take(&self, cost: f64) -> bool {
         let (left, at) = &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let now = Instant::now();
-        let more = now.duration_since(*at).min(Duration::from_secs(60));
+        let more = now.duration_since(*at).min(Duration::from_mins(1));
         (*left, *at) = ((*left + more.as_secs_f64() * RATE).min(BURST), now);
         let enough = *left >= 1.0;
         if enough {

@@ -155,7 +155,7 @@ mod tests {
         assert_eq!(taken(&mut bucket, later), 0);
         let later = START + Duration::from_millis(200);
         assert_eq!(taken(&mut bucket, later), 2);
-        let later = later + Duration::from_secs(60);
+        let later = later + Duration::from_mins(1);
         assert_eq!(
             taken(&mut bucket, later),
             3,

@@ -24,7 +24,7 @@ const LEAST: usize = 4 * 1024;
 const FIRST_GUESS: usize = 16 * 1024;
 
 /// How long a limit stands that was learned.
-const TRIAL_AFTER: Duration = Duration::from_secs(600);
+const TRIAL_AFTER: Duration = Duration::from_mins(10);
 
 /// What sets the limit on packets to the broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -182,7 +182,7 @@ mod tests {
     use crate::codec::Properties;
     use crate::options::Qos;
 
-    const HOUR: Duration = Duration::from_secs(3_600);
+    const HOUR: Duration = Duration::from_hours(1);
 
     fn message(payload: &'static str) -> Publish {
         Publish {

@@ -13,7 +13,7 @@ use tokio::task::JoinHandle;
 use crate::common::{NAMES, mqtt, start_all, until_status, voter};
 
 /// Long enough for a broker to be given up and found again, on a busy machine.
-const SOON: Duration = Duration::from_secs(60);
+const SOON: Duration = Duration::from_mins(1);
 
 /// Short, so that a broker that stands still is soon given up. The election timeout is as long.
 const KEEP_ALIVE: Duration = Duration::from_secs(2);

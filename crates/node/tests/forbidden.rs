@@ -13,7 +13,7 @@ use testkit::{Broker, SlowPath, Text, require_mosquitto, sized, wait_for_async};
 use crate::common::{NAMES, mqtt, start_all, subscribe, until, voter, within};
 
 /// Long enough for several elections and the writes after them, on a busy machine.
-const SOON: Duration = Duration::from_secs(60);
+const SOON: Duration = Duration::from_mins(1);
 
 /// DISCONNECT with the reason "not authorized".
 const NOT_AUTHORIZED: &[u8] = &[0xE0, 2, 0x87, 0];

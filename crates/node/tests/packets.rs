@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 use crate::common::{NAMES, mqtt, start_all, voter, within};
 
 /// Long enough for large values in small packets, on a busy machine.
-const SOON: Duration = Duration::from_secs(60);
+const SOON: Duration = Duration::from_mins(1);
 
 async fn soon<T>(what: impl Future<Output = T>) -> T {
     within(SOON, what).await

@@ -48,7 +48,7 @@ fn a_forwarder_fails_over_between_the_systems_without_losing_a_message() {
     };
     // Returns the system that forwarded the last of them.
     let mut collect = |missing: &mut BTreeSet<String>| loop {
-        let message = collector.receive(Duration::from_secs(60));
+        let message = collector.receive(Duration::from_mins(1));
         let message = message.unwrap_or_else(|| panic!("lost: {missing:?}"));
         if missing.remove(&message.payload) && missing.is_empty() {
             break usize::from(message.topic == "out/linux");

@@ -44,7 +44,7 @@ const MAX_REPEATED_PROBES: u32 = 8;
 const DISK_PROBE_INTERVAL: Duration = Duration::from_secs(30);
 
 /// How long after its last real write a node keeps probing. A disk that is still slow by then is simply a slow disk.
-const DISK_PROBE_PERIOD: Duration = Duration::from_secs(15 * 60);
+const DISK_PROBE_PERIOD: Duration = Duration::from_mins(15);
 
 /// The measurements of one node.
 #[derive(Debug, Default)]

@@ -37,7 +37,7 @@ const DUPLICATE_SILENT: Duration = Duration::from_secs(5);
 
 /// How long another node with this name is reported after it was last heard. The two replace each other's status at
 /// least every 30 s.
-const NAMESAKE_SILENT: Duration = Duration::from_secs(60);
+const NAMESAKE_SILENT: Duration = Duration::from_mins(1);
 
 /// The conflicting nodes and processes that this node has heard.
 #[derive(Default)]

@@ -15,7 +15,7 @@ use raft::{Options, Settings};
 
 /// Below this, an election does not fit into its share of the time on any machine.
 const LEAST: Duration = Duration::from_millis(500);
-const MOST: Duration = Duration::from_secs(15 * 60);
+const MOST: Duration = Duration::from_mins(15);
 
 /// Below this, the pauses of a broker are longer than a claim can spare, so the nodes need a direct path.
 const LEAST_OVER_A_BROKER: Duration = Duration::from_secs(1);

@@ -16,7 +16,7 @@ use crate::judges::{CLEAR, Finding, Judgement, judge};
 use crate::plan::Plan;
 
 /// The real time after which a run counts as hung.
-const TIMEOUT: Duration = Duration::from_secs(600);
+const TIMEOUT: Duration = Duration::from_mins(10);
 
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Outcome {

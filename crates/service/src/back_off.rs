@@ -16,14 +16,14 @@ use status::{Fitness, LEAST_PROOF, STABLE, one_line};
 pub(super) const CRASHES: u32 = 3;
 
 /// A program that has run for so long has started well.
-pub(super) const STARTED_WELL: Duration = Duration::from_secs(60);
+pub(super) const STARTED_WELL: Duration = Duration::from_mins(1);
 
 /// A run is proof only if it is so many times longer than the runs that failed.
 const PROOF_FACTOR: u32 = 3;
 
 /// The first pause before a machine that gave way is fit again.
-const FIRST_PAUSE: Duration = Duration::from_secs(60);
-const LONGEST_PAUSE: Duration = Duration::from_secs(24 * 3600);
+const FIRST_PAUSE: Duration = Duration::from_mins(1);
+const LONGEST_PAUSE: Duration = Duration::from_hours(24);
 
 /// The first pause before a failed machine takes over from one that fails too. It grows to [`LONGEST_RESTART`].
 const FIRST_RETRY: Duration = Duration::from_secs(15);

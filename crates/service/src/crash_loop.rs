@@ -25,7 +25,7 @@ use super::back_off::pause;
 const LOOP: u32 = 2;
 
 /// The longest pause. A power cut counts as a crash, so it is shorter than that after failed failbacks.
-const LONGEST_PAUSE: Duration = Duration::from_secs(32 * 60);
+const LONGEST_PAUSE: Duration = Duration::from_mins(32);
 
 /// How many machines are remembered. Beyond it, the one with the oldest claim is forgotten.
 const MAX_MACHINES: usize = 16;

@@ -19,7 +19,7 @@ pub(super) const ENDS_EARLY: &str = "it ends early with exit code 0, although it
 const EARLY: [(Duration, u32); 2] = [(LEAST_PROOF, 5), (STARTED_WELL, 100)];
 
 /// A program that has run for so long is no job, whatever it did before.
-const NO_JOB: Duration = Duration::from_secs(6 * 3600);
+const NO_JOB: Duration = Duration::from_hours(6);
 
 /// So many ends of short runs show that the program is a job.
 const JOB_ENDS: u32 = 2;

@@ -13,7 +13,7 @@ use crate::supervisor::Supervisor;
 mod tests;
 
 /// With [`Candidacy::keeps_running`], a program's deadlines lie this far beyond the end of its claim.
-const FOR_GOOD: Duration = Duration::from_secs(365 * 24 * 3600);
+const FOR_GOOD: Duration = Duration::from_hours(365 * 24);
 
 /// All that one machine decides about a service.
 ///

@@ -249,7 +249,7 @@ impl Progress {
     fn show(&mut self, campaign: &Campaign) {
         let every = match self.terminal {
             true => Duration::from_millis(200),
-            false => Duration::from_secs(60),
+            false => Duration::from_mins(1),
         };
         if self.shown.elapsed() < every {
             return;

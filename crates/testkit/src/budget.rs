@@ -80,7 +80,7 @@ mod tests {
 
     #[test]
     fn rounds_continue_until_the_deadline() {
-        assert!(budget(1, Duration::from_secs(3_600)).allows(1_000));
+        assert!(budget(1, Duration::from_hours(1)).allows(1_000));
         let short = budget(1, Duration::from_millis(5));
         assert!(short.rounds().count() >= 1);
         assert!(Instant::now() >= short.deadline);

@@ -352,7 +352,7 @@ impl LegacyProcess {
         let mut options = Options::new(url.parse().expect("a broker's URL"));
         // As mqtt.js by default.
         options.version = mqtt::Version::V311;
-        options.keep_alive = Duration::from_secs(60);
+        options.keep_alive = Duration::from_mins(1);
         let (prefix, client) = (prefix.to_owned(), id.to_owned());
         let topics = KINDS.map(|kind| (format!("{prefix}/raft/{kind}"), Qos::AtLeastOnce));
         let setup = move |epoch: mqtt::SessionEpoch| {

@@ -17,7 +17,7 @@ const SETTLING: Duration = Duration::from_secs(15);
 const SETTLING_EACH: Duration = Duration::from_millis(250);
 const IDLE: Duration = Duration::from_secs(5);
 
-const DEADLINE: Duration = Duration::from_secs(120);
+const DEADLINE: Duration = Duration::from_mins(2);
 
 /// Prints the medians of `rounds` rounds, for the rows whose name contains `only`.
 pub(crate) fn print(rounds: usize, only: Option<&str>) {

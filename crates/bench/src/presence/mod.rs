@@ -20,8 +20,8 @@ use crate::table::{milliseconds, percentiles};
 
 /// Observers in one process, which has a limited number of descriptors.
 const IN_ONE: usize = 2_500;
-const QUIET: Duration = Duration::from_secs(60);
-const PATIENCE: Duration = Duration::from_secs(180);
+const QUIET: Duration = Duration::from_mins(1);
+const PATIENCE: Duration = Duration::from_mins(3);
 
 /// The agreed nodes are the keys below this prefix.
 const NODES: &str = "_/node/";

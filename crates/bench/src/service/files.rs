@@ -184,7 +184,7 @@ fn time_between(
     first: impl FnMut() -> bool,
     second: impl FnMut() -> bool,
 ) -> f64 {
-    const DEADLINE: Duration = Duration::from_secs(180);
+    const DEADLINE: Duration = Duration::from_mins(3);
     std::thread::scope(|scope| {
         scope.spawn(|| site.ask(command, |_| true));
         assert!(wait_for(DEADLINE, first), "{}", site.logs());

@@ -10,11 +10,11 @@ use crate::table::Table;
 
 const FAILOVER: &str = "--failover 2m";
 const MOST_MB: f64 = 150.0;
-const MONTH: Duration = Duration::from_secs(30 * 24 * 3_600);
+const MONTH: Duration = Duration::from_hours(30 * 24);
 
 /// Time for the votes to be given out, and then for the renewals to fall into step.
 const FORMING: Duration = Duration::from_secs(15);
-const SETTLING: Duration = Duration::from_secs(60);
+const SETTLING: Duration = Duration::from_mins(1);
 
 #[derive(Clone, Copy, PartialEq)]
 enum Third {

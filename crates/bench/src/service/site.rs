@@ -17,7 +17,7 @@ use crate::command::program;
 const BROKER: &str = "listener 1883\nallow_anonymous true\nuser root\nlog_type error\n";
 
 /// How long a service may take to start for the first time, or a command to succeed.
-const START: Duration = Duration::from_secs(60);
+const START: Duration = Duration::from_mins(1);
 
 /// The fields are dropped in this order: processes, network, files.
 pub(super) struct Site {

@@ -16,7 +16,7 @@ pub(crate) fn run(dir: &Path, minutes: usize, speed: Speed) -> ExitCode {
     let first = site.active_for(Duration::from_secs(1));
     let mut broken = Vec::new();
     for minute in 1..=minutes {
-        std::thread::sleep(Duration::from_secs(60));
+        std::thread::sleep(Duration::from_mins(1));
         let (until, work) = (now(), site.work());
         let (starts, moves) = (work.lives.len() - 1, work.moves());
         let (restarts, missed) = (starts - moves, work.missed(first.from, until));

@@ -13,7 +13,7 @@ use super::{load, verdict};
 
 const FLAGS: &str = "--voters gw-0,gw-1,gw-2 --failover 10s";
 const SETTLING: Duration = Duration::from_secs(20);
-const MEASURED: Duration = Duration::from_secs(60);
+const MEASURED: Duration = Duration::from_mins(1);
 
 /// The share of a core that unchanged files may take, in per cent.
 const MOST_IDLE: f64 = 1.5;

@@ -17,7 +17,7 @@ pub(super) const WAITERS: usize = 100;
 const UNTIMED: usize = 20;
 const RELEASES: usize = 50;
 
-const TTL: Duration = Duration::from_secs(60);
+const TTL: Duration = Duration::from_mins(1);
 
 /// Each waiter is a client of its own.
 pub(super) fn releases(setup: &mut Setup, size: usize) -> Vec<Figure> {

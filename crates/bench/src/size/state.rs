@@ -24,7 +24,7 @@ const UNDISTURBED_BYTES: usize = 3_000_000;
 const CHUNK: usize = 100;
 
 /// How long all nodes may take to save the state once that is nearly due.
-const SAVED: Duration = Duration::from_secs(60);
+const SAVED: Duration = Duration::from_mins(1);
 
 pub(super) fn memory(setup: &mut Setup, _: usize) -> Vec<Figure> {
     let (leader, _) = setup.leader();

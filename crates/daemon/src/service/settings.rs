@@ -24,7 +24,7 @@ pub(super) const USUAL_DRIFT_PPM: u32 = 1_000;
 const LAST_COPY: Duration = Duration::from_secs(45);
 
 /// The longest stop time of its own that a unit or container is given.
-pub(super) const LONGEST_STOP: Duration = Duration::from_secs(3600);
+pub(super) const LONGEST_STOP: Duration = Duration::from_hours(1);
 
 /// The exit code of `mqraft __stop` for a unit that may still be at work.
 pub(super) const STOP_UNCONFIRMED: u8 = 125;

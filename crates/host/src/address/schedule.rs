@@ -15,7 +15,7 @@ const BURST: Duration = Duration::from_secs(5);
 const BURST_INTERVAL: Duration = Duration::from_millis(200);
 
 /// How often the address is announced after that, for neighbours that were cut off.
-const REMINDER: Duration = Duration::from_secs(60);
+const REMINDER: Duration = Duration::from_mins(1);
 
 /// The least time between two probes: usually, and during a burst or a conflict.
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);

@@ -29,7 +29,7 @@ pub const MAX_REQUEST_ID: usize = 128;
 pub const WATCH_SECONDS: RangeInclusive<u64> = 1..=300;
 
 /// How long a watch over MQTT lasts by default.
-pub const WATCH_LASTS: Duration = Duration::from_secs(60);
+pub const WATCH_LASTS: Duration = Duration::from_mins(1);
 
 /// How long a place in a lock or an election may live, in seconds.
 const PLACE_SECONDS: RangeInclusive<u64> = 1..=86_400;

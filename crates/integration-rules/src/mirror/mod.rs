@@ -580,7 +580,7 @@ mod tests {
         }
     }
 
-    const MINUTE: Duration = Duration::from_secs(60);
+    const MINUTE: Duration = Duration::from_mins(1);
 
     #[test]
     fn a_change_is_published_at_once_and_once() {
@@ -769,7 +769,7 @@ mod tests {
         bench.deaf = true;
         bench.connect();
         bench.mirror.on_listed(0, vec![pair("a", "1")], bench.now);
-        bench.run(Duration::from_secs(3_600));
+        bench.run(Duration::from_hours(1));
         let published = bench.published().len();
         assert!((10..30).contains(&published), "{published}");
     }

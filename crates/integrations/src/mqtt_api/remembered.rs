@@ -20,7 +20,7 @@ use super::{FEED_RETRY, News};
 
 /// How often the revision in the record is looked at. Also the time in which a mirror removes what is
 /// gone, before that is forgotten.
-const INTERVAL: Duration = Duration::from_secs(60);
+const INTERVAL: Duration = Duration::from_mins(1);
 
 /// How many changes the record may be behind: few enough for the history to hold them.
 const BEHIND: u64 = 1_000;

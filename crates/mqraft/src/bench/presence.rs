@@ -37,10 +37,10 @@ const IN_ONE: u32 = 500;
 const RATE: u32 = 500;
 
 /// How often the broker hears of an observer that is silent: seldom, as in a large fleet.
-const KEEP_ALIVE: Duration = Duration::from_secs(60);
+const KEEP_ALIVE: Duration = Duration::from_mins(1);
 
 /// How long anything may take.
-const PATIENCE: Duration = Duration::from_secs(180);
+const PATIENCE: Duration = Duration::from_mins(3);
 
 pub(super) async fn measure(stage: &mut Stage, count: u32, kills: u32) -> Result<(), Failure> {
     let mut statuses = stage.probe(&["nodes/+/status"]).await?;

@@ -13,7 +13,7 @@ use crate::context::Context;
 use crate::output::{self, printable};
 
 /// How long the program may take to end before the command gives up waiting.
-const PATIENCE: Duration = Duration::from_secs(120);
+const PATIENCE: Duration = Duration::from_mins(2);
 
 pub(super) async fn remove_here(
     context: &Context,

@@ -13,7 +13,7 @@ const RETAINED: u8 = 0x33;
 async fn connected() -> (Played, Client) {
     let (mut broker, mut options) = Played::start();
     // The played broker answers no ping.
-    options.keep_alive = std::time::Duration::from_secs(600);
+    options.keep_alive = std::time::Duration::from_mins(10);
     let mut client = start(options, "client", &[]);
     broker.accept(&[]).await;
     client.connected().await;

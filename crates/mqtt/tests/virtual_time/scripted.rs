@@ -447,7 +447,7 @@ async fn a_persistent_session_keeps_version_5_while_the_broker_is_silent() {
                 node.connected().await;
             }
         }
-        options.persistence = Some(Persistence::new(Duration::from_secs(60), 1 << 20));
+        options.persistence = Some(Persistence::new(Duration::from_mins(1), 1 << 20));
         let _consumer = start(options, "consumer", &[]);
         for expected in levels {
             let (level, socket) = answer(&mut broker, &[]).await;

@@ -10,7 +10,7 @@ use raft::Time;
 const ENDS: u32 = 3;
 const SOON: Duration = Duration::from_secs(2);
 
-const PAUSE: Duration = Duration::from_secs(600);
+const PAUSE: Duration = Duration::from_mins(10);
 
 #[derive(Default)]
 pub(crate) struct FlagTopics {

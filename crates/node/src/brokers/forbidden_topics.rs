@@ -26,7 +26,7 @@ const ENDS_UNCARRIED: u32 = 4;
 
 /// How many sessions may end at the topics of one branch, and the pause of publishing there after each.
 const ENDS_OF_BRANCH: u32 = 5;
-const BRANCH_PAUSE: Duration = Duration::from_secs(600);
+const BRANCH_PAUSE: Duration = Duration::from_mins(10);
 
 /// How many unanswered messages can have reached the broker.
 const MAX_DOUBTED: usize = 256;
@@ -273,7 +273,7 @@ mod tests {
         let (mut topics, secret) = (ForbiddenTopics::default(), Arc::from("secret"));
         let mut found = Vec::new();
         while found.len() < ENDS as usize {
-            let event = tokio::time::timeout(Duration::from_secs(60), events.next()).await;
+            let event = tokio::time::timeout(Duration::from_mins(1), events.next()).await;
             let event = event.expect("an event in time").expect("an open client");
             // This fails once the session has ended, as when a timer fires before the event is handled.
             let _ = topics.publish(

@@ -15,7 +15,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 /// The least time by which a queued message may arrive after a later one.
 const OVERTAKING: Duration = Duration::from_secs(1);
 
-const PERSISTENCE: Persistence = Persistence::new(Duration::from_secs(300), 1 << 20);
+const PERSISTENCE: Persistence = Persistence::new(Duration::from_mins(5), 1 << 20);
 
 /// Tests how a broker treats persistent sessions.
 #[derive(Debug)]

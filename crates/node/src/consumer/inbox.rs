@@ -48,7 +48,7 @@ const MAX_HANG_UPS: u32 = 5;
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// How long a backlog may put off the SUBSCRIBE of MQTT 3.1.1.
-const SUBSCRIBE_DELAY: Duration = Duration::from_secs(60);
+const SUBSCRIBE_DELAY: Duration = Duration::from_mins(1);
 
 pub(super) struct Inbox<'a> {
     consumer: &'a Consumer,

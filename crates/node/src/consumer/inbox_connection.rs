@@ -17,7 +17,7 @@ use crate::messaging::message::call_error;
 use crate::messaging::{BUFFER_BYTES, LastWill, PublishOptions};
 use crate::node::leadership::{FINISH_TIMEOUT, Leadership};
 
-const PERSISTENCE: Persistence = Persistence::new(Duration::from_secs(7 * 24 * 3600), MAX_INCOMING);
+const PERSISTENCE: Persistence = Persistence::new(Duration::from_hours(7 * 24), MAX_INCOMING);
 
 /// How many publishes a handler may be ahead of the connection.
 const MAX_QUEUED: usize = 64;

@@ -201,7 +201,7 @@ mod tests {
         let (node, _broker, _dir) = lone_node().await;
         let kv = node.kv();
         let names = Names::of("start").expect("a name");
-        let session = Session::begin(&kv, Duration::from_secs(60)).await;
+        let session = Session::begin(&kv, Duration::from_mins(1)).await;
         let session = session.expect("a session");
         let put = |n: u32| Action::Put {
             key: format!("{}{n}", names.waiting).into(),

@@ -15,14 +15,14 @@ const FIRST_PAUSE: Duration = Duration::from_millis(50);
 const USUAL_PAUSE: Duration = Duration::from_millis(500);
 
 /// After so long without a connection, a node is probably out of reach for good, and the pause is longer.
-const LONG_ABSENCE: Duration = Duration::from_secs(120);
+const LONG_ABSENCE: Duration = Duration::from_mins(2);
 const LONG_PAUSE: Duration = Duration::from_secs(5);
 
 /// A connection that has lasted so long starts the pauses anew.
 const LASTING: Duration = Duration::from_secs(2);
 
 /// How often an address is tried that led to this node itself: a name may come to mean another machine.
-const ITSELF_PAUSE: Duration = Duration::from_secs(60);
+const ITSELF_PAUSE: Duration = Duration::from_mins(1);
 
 struct Pauses {
     next: Duration,

@@ -32,7 +32,7 @@ const BROKER_WAIT: Duration = Duration::from_millis(250);
 const BROKER_WAIT_ROUND_TRIPS: u32 = 8;
 
 /// How often nodes are forgotten that are neither members nor connected, if they were so the time before too.
-const FORGET_INTERVAL: Duration = Duration::from_secs(600);
+const FORGET_INTERVAL: Duration = Duration::from_mins(10);
 
 /// A call takes three round trips.
 const CALL_TIME: Duration = Duration::from_secs(8);

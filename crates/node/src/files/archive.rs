@@ -20,7 +20,7 @@ use crate::brokers::setup::{checked, random};
 use crate::error::{Error, Result};
 
 /// A file that is being written is never left alone for so long.
-const ABANDONED_AFTER: Duration = Duration::from_secs(60 * 60);
+const ABANDONED_AFTER: Duration = Duration::from_hours(1);
 
 /// Reads and verifies a snapshot file.
 ///

@@ -100,7 +100,7 @@ mod tests {
 
     /// At how many moments of their second minute sessions with these intervals renew. None may be late.
     fn moments(schedule: &mut Schedule, start: Time, intervals_ms: &[u64]) -> usize {
-        let (minute, answer) = (Duration::from_secs(60), Duration::from_millis(3));
+        let (minute, answer) = (Duration::from_mins(1), Duration::from_millis(3));
         let first = |ms: &u64| (start, start, Duration::from_millis(*ms));
         let mut sessions: BTreeSet<_> = intervals_ms.iter().map(first).collect();
         let mut moments = BTreeSet::new();

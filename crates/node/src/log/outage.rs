@@ -6,16 +6,16 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The pause before the first reminder; it is doubled each time.
-const FIRST_REMINDER: Duration = Duration::from_secs(600);
+const FIRST_REMINDER: Duration = Duration::from_mins(10);
 
 /// The longest pause between reminders.
-const LONGEST_PAUSE: Duration = Duration::from_secs(6 * 3600);
+const LONGEST_PAUSE: Duration = Duration::from_hours(6);
 
 /// Reasons that are told of one outage; more are variants of the same.
 const MAX_REASONS: usize = 8;
 
 /// A session that lasted so long ends an outage. A broker may accept each, only to end it a moment later.
-pub const LASTING: Duration = Duration::from_secs(60);
+pub const LASTING: Duration = Duration::from_mins(1);
 
 /// How long there may be no session while the last line says that there is one.
 const UNNOTICED: Duration = Duration::from_secs(30);

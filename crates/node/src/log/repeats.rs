@@ -6,7 +6,7 @@ use litemap::LiteMap;
 use raft::Time;
 
 /// The period in which lines of one kind are counted.
-const PERIOD: Duration = Duration::from_secs(600);
+const PERIOD: Duration = Duration::from_mins(10);
 
 /// How many lines of one kind a period has.
 const MAX_LINES: u32 = 30;

@@ -13,7 +13,7 @@ use crate::error::messaging::MessagingError;
 use crate::log::Log;
 
 /// How long the broker may be silent. It cannot answer a ping while a large message is crossing a slow link.
-const PROGRESS_TIMEOUT: Duration = Duration::from_secs(60);
+const PROGRESS_TIMEOUT: Duration = Duration::from_mins(1);
 
 pub(crate) struct Endpoint {
     pub(crate) mqtt: Mqtt,

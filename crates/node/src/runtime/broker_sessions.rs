@@ -26,7 +26,7 @@ use crate::runtime::status_publisher::StatusPublisher;
 use crate::runtime::writer::Writer;
 
 /// How often the log reports that another client has the node's client id.
-const CONTEST_TOLD: Duration = Duration::from_secs(600);
+const CONTEST_TOLD: Duration = Duration::from_mins(10);
 
 pub(crate) struct BrokerSessions {
     pub(super) links: Links,

@@ -20,7 +20,7 @@ const PREFIX: &str = ".mqraft-resume-";
 const SIZE: usize = 64;
 
 /// No right to lead lasts longer, so an older file that no process has open is of no use.
-const USELESS_AFTER: Duration = Duration::from_secs(600);
+const USELESS_AFTER: Duration = Duration::from_mins(10);
 
 pub(crate) struct ResumeFile {
     path: PathBuf,

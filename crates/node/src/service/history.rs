@@ -15,7 +15,7 @@ use crate::kv::{Kv, Watch};
 
 /// The pause after notes could not be stored. It doubles up to the longest, as for a state that is full.
 const FIRST_RETRY: Duration = Duration::from_secs(1);
-const LONGEST_RETRY: Duration = Duration::from_secs(60);
+const LONGEST_RETRY: Duration = Duration::from_mins(1);
 
 /// The events of all services, from [`Kv::watch_history`].
 #[derive(Debug)]

@@ -14,7 +14,7 @@ use testkit::{Broker, TempDir};
 /// Holds `BROKER NAME METRIC` in a process that is to be a node.
 const ARGUMENTS: &str = "MQRAFT_TEST_CANDIDATE";
 
-const DEADLINE: Duration = Duration::from_secs(60);
+const DEADLINE: Duration = Duration::from_mins(1);
 const OUTAGE: Duration = Duration::from_secs(5);
 
 /// In a process that [`Site`] has started, runs the README's example and never returns. New metrics come from stdin.

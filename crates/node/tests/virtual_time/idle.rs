@@ -13,7 +13,7 @@ use crate::common::{subscribe, until};
 use crate::setup::voters;
 
 /// How long thirty nodes may take to find each other, and then to fall quiet.
-const PATIENCE: Duration = Duration::from_secs(120);
+const PATIENCE: Duration = Duration::from_mins(2);
 
 /// As many answer a heartbeat at most: the other voters, if one of those that are asked is late.
 const ANSWERS: usize = 4;

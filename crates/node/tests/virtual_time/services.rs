@@ -30,7 +30,7 @@ async fn the_work_ends_before_it_begins_on_the_next_candidate() {
         kv.while_elected_as(
             "pump",
             candidate,
-            Duration::from_secs(60),
+            Duration::from_mins(1),
             move |_| async move {
                 log.lock().unwrap().push(letter.to_ascii_uppercase());
                 let _work = Work(log, letter);
@@ -130,7 +130,7 @@ async fn a_node_without_services_keeps_a_cluster_in_which_its_peers_service_is_s
         let plain = cluster.restart("b").await;
         tokio::time::sleep(Duration::from_secs(3)).await;
         cluster.restart("a").await;
-        let leader = plain.wait_for_leader(Duration::from_secs(60)).await;
+        let leader = plain.wait_for_leader(Duration::from_mins(1)).await;
         assert_eq!(leader.is_err(), is_stopped, "{leader:?}");
     }
 }

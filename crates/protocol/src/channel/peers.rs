@@ -75,7 +75,7 @@ const TELL_AGAIN: u32 = 64;
 const FORGET_AFTER: Duration = CHALLENGE_STRETCH.saturating_mul(2);
 
 /// After how long without a frame only what refuses the old ones is kept of a process.
-const REST_AFTER: Duration = Duration::from_secs(60);
+const REST_AFTER: Duration = Duration::from_mins(1);
 
 /// How often silent processes are looked for.
 const LOOK_INTERVAL: Duration = Duration::from_secs(5);

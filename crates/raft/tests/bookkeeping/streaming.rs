@@ -652,12 +652,12 @@ impl Pair {
 
     /// A receiver that says nothing more is given up.
     fn abandon(&mut self) {
-        let quiet = self.now + Duration::from_secs(60);
+        let quiet = self.now + Duration::from_mins(1);
         while self.now < quiet {
             self.tick();
         }
         let sent = self.sent();
-        let end = self.now + Duration::from_secs(60);
+        let end = self.now + Duration::from_mins(1);
         while self.now < end {
             self.tick();
         }
@@ -924,7 +924,7 @@ fn a_silent_receiver_is_given_up_after_eight_restarts() {
     let mut pair = leader(NodeKey(4), 0);
     pair.reject(0, at(1, 1));
     let mut sent = vec![pair.now];
-    let end = pair.now + Duration::from_secs(60);
+    let end = pair.now + Duration::from_mins(1);
     while pair.now < end {
         let before = pair.sent();
         pair.tick();

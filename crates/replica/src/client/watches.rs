@@ -52,7 +52,7 @@ const RECEIPT_PIECES: usize = 32;
 const IDLE: Duration = Duration::from_secs(5);
 
 /// And while it goes on changing: a caller may be slow, or gone.
-const UNREAD: Duration = Duration::from_secs(60);
+const UNREAD: Duration = Duration::from_mins(1);
 
 /// The ranges that one client watches.
 pub(crate) struct ClientWatches {

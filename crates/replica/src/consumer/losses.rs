@@ -14,7 +14,7 @@ use super::{IDS, distance};
 const REMEMBERED_GAPS: usize = 256;
 
 /// How long a loss makes the cluster's verdict `degraded`.
-const SHOWN_FOR: Duration = Duration::from_secs(600);
+const SHOWN_FOR: Duration = Duration::from_mins(10);
 
 /// A consumer's losses, as its leaders record them in a key.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -226,7 +226,7 @@ pub struct Autopilot {
 impl Autopilot {
     /// Keeps `target` voters, with the default `dwell`.
     pub fn of(target: usize) -> Autopilot {
-        let dwell = Duration::from_secs(300);
+        let dwell = Duration::from_mins(5);
         Autopilot { target, dwell }
     }
 

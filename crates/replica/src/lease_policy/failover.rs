@@ -19,7 +19,7 @@ const ROUND_TRIPS_TO_CHOOSE: u32 = 4;
 const ROUND_TRIPS_TO_KEEP: u32 = 3;
 
 /// How long a member that was stopped is expected back. The nodes that a rollout has replaced stay members for good.
-const RESTART_TIME: Duration = Duration::from_secs(10 * 60);
+const RESTART_TIME: Duration = Duration::from_mins(10);
 
 /// What the voters' failover times demand of the lease.
 pub(super) enum FailoverLease {

@@ -20,7 +20,7 @@ const DISTANT: Duration = Duration::from_millis(25);
 const DISTANT_SAMPLES: u32 = 3;
 
 /// How long a short round trip shows that the broker is near, at least. It is forgotten after twice that time.
-const DISTANCE_MEMORY: Duration = Duration::from_secs(60);
+const DISTANCE_MEMORY: Duration = Duration::from_mins(1);
 
 /// The lease grows by this many times the round trip beyond [`DISTANT`], and so is the long lease from 56 ms on.
 const DISTANCE_LEASE_FACTOR: u32 = 133;
@@ -29,7 +29,7 @@ const DISTANCE_LEASE_FACTOR: u32 = 133;
 const STALL_LEASE_FACTOR: u32 = 2;
 
 /// How long further stalls are expected after one.
-const STALL_MEMORY: Duration = Duration::from_secs(10 * 60);
+const STALL_MEMORY: Duration = Duration::from_mins(10);
 
 /// A longer silence is an outage, which says nothing about stalls.
 const LONGEST_STALL: Duration = Settings::LONG_LEASE.saturating_mul(2);

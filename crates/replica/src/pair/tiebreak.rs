@@ -38,7 +38,7 @@ use super::Tiebreaker;
 use super::flag::Flag;
 
 /// How often the peer's flag is read while all is well: its removal may have been dropped.
-const RECHECK: Duration = Duration::from_secs(60);
+const RECHECK: Duration = Duration::from_mins(1);
 
 /// So many reads in a row may stay unanswered before the flag counts as lost.
 const RECHECK_TRIES: u32 = 8;

@@ -5,7 +5,7 @@ use std::time::Duration;
 use protocol::channel::keys::Nonces;
 
 /// The longest window in which to answer.
-pub(crate) const MAX_WINDOW: Duration = Duration::from_secs(120);
+pub(crate) const MAX_WINDOW: Duration = Duration::from_mins(2);
 
 /// A random moment of a window.
 pub(crate) fn draw_in(nonces: &mut Nonces, window_ms: u32) -> Duration {

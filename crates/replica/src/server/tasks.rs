@@ -75,7 +75,7 @@ pub struct RecordLease {
 
 impl RecordLease {
     /// How long such a lease lives. It takes records for the first half, so each is kept for 30 s at least.
-    pub const TTL: Duration = Duration::from_secs(60);
+    pub const TTL: Duration = Duration::from_mins(1);
 
     /// The most records under one lease, which can hold 10,000 keys.
     const MAX_RECORDS: usize = 8_000;

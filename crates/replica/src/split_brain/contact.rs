@@ -41,7 +41,7 @@ const RESTART_RESOLUTION_MICROS: u64 = 200_000;
 const NOTICE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// No configuration has a longer X.
-const MAX_LEASE: Duration = Duration::from_secs(600);
+const MAX_LEASE: Duration = Duration::from_mins(10);
 
 #[derive(Default)]
 pub(super) struct Contact {

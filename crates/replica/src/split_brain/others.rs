@@ -42,7 +42,7 @@ const SILENT: Duration = Duration::from_secs(30);
 const ENDED: Duration = Duration::from_secs(3);
 
 /// How long the claims of a cluster that is gone are waited for at most: a lease may last a year.
-const LONGEST_CLAIM: Duration = Duration::from_secs(600);
+const LONGEST_CLAIM: Duration = Duration::from_mins(10);
 
 const MAX_SUSPECTS: usize = 8;
 
@@ -53,7 +53,7 @@ const SIGN_LASTS: Duration = Duration::from_secs(10);
 pub(super) const ANSWER_TIME: Duration = Duration::from_secs(5);
 
 /// How long a node that did not answer is not waited for again.
-const IGNORED_FOR: Duration = Duration::from_secs(60);
+const IGNORED_FOR: Duration = Duration::from_mins(1);
 
 /// The nodes that are of other clusters, or seem to be.
 #[derive(Default)]

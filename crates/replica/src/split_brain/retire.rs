@@ -56,7 +56,7 @@ const TOKENS_AWAITED: Duration = Duration::from_secs(30);
 const AGAIN: Duration = Duration::from_secs(10);
 
 /// For how long a lease of a caller in this process is taken for a claim that the log lacks.
-const OWN_LEASE_COUNTS: Duration = Duration::from_secs(60);
+const OWN_LEASE_COUNTS: Duration = Duration::from_mins(1);
 
 /// How long a leader stays to tell the others.
 const LINGERS: Duration = Duration::from_secs(1);

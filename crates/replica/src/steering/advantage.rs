@@ -20,7 +20,7 @@ use crate::steering::clear_change::CLEAR_HOLD;
 const NOISY_HOLDS: u32 = 8;
 
 /// How long jitter is remembered.
-const JITTER_MEMORY: Duration = Duration::from_secs(60);
+const JITTER_MEMORY: Duration = Duration::from_mins(1);
 
 /// The advantages of several nodes over one reference.
 pub(super) struct Advantages {

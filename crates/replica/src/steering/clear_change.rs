@@ -27,7 +27,7 @@ const LARGE_SHARE: f64 = 4.0;
 const NOISY_STEPS: usize = 8;
 
 /// How long steps are remembered, and how many of each node.
-const MEMORY: Duration = Duration::from_secs(60);
+const MEMORY: Duration = Duration::from_mins(1);
 const MAX_STEPS: usize = 32;
 
 /// The recent changes of each node's metric.

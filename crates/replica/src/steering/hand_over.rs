@@ -26,7 +26,7 @@ use crate::steering::preference::is_shutting_down;
 use crate::steering::{Action, Facts, Steering};
 
 /// How long a change of the leader lengthens the tenure.
-const MEMORY: Duration = Duration::from_secs(3_600);
+const MEMORY: Duration = Duration::from_hours(1);
 
 /// How often the tenure is doubled at most.
 const MAX_DOUBLINGS: usize = 6;

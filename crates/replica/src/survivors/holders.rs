@@ -30,7 +30,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 const RESTART_TIME: Duration = Duration::from_secs(3);
 
 /// How long declared ephemeral keys are waited for if nothing proves that their holders have ended, as after SIGKILL.
-const OFFLINE_LIMIT: Duration = Duration::from_secs(60);
+const OFFLINE_LIMIT: Duration = Duration::from_mins(1);
 
 #[derive(Default)]
 pub(super) struct Holders {

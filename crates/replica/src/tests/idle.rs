@@ -8,7 +8,7 @@ use super::auto::{config, voters};
 use super::world::World;
 use crate::Config;
 
-const MINUTE: Duration = Duration::from_secs(60);
+const MINUTE: Duration = Duration::from_mins(1);
 const NODES: u128 = 30;
 
 /// Publishes of thirty `--auto` nodes in one minute, once their votes are settled.

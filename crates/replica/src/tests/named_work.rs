@@ -119,7 +119,7 @@ fn a_failure_moves_the_lead_only_to_a_node_that_has_that_consumer() {
 #[test]
 fn a_step_down_holds_although_the_node_offers_more() {
     let mut site = Site::start([&["alarms in", "archive in"], &["alarms in"]]);
-    site.work[0].step_down(Duration::from_secs(60), site.now);
+    site.work[0].step_down(Duration::from_mins(1), site.now);
     assert_eq!(site.run(30, &[]), "ab");
 }
 

@@ -8,7 +8,7 @@ use super::world::name;
 use crate::{Input, Publish, Tiebreaker};
 
 const TODAY: Duration = Duration::from_secs(1_800_000_000);
-const YEAR: Duration = Duration::from_secs(365 * 24 * 3_600);
+const YEAR: Duration = Duration::from_hours(365 * 24);
 
 /// The largest integer that JavaScript holds exactly.
 const MAX_EXACT: u64 = (1 << 53) - 1;

@@ -21,7 +21,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const GRACE: Duration = Duration::from_secs(5);
 
 /// The interval at which a cluster that is still not formed is reported again.
-const REMINDER: Duration = Duration::from_secs(600);
+const REMINDER: Duration = Duration::from_mins(10);
 
 /// How long a start may take before it is reported, and the same in commits.
 const SLOW_START: Duration = Duration::from_secs(15);

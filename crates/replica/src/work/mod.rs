@@ -16,10 +16,10 @@ pub use table::{ConsumerProgress, Step, WorkSummary};
 
 /// How long a node stays behind the others after its work has failed. Each further failure doubles it.
 const FIRST_BACK_OFF: Duration = Duration::from_secs(10);
-const LONGEST_BACK_OFF: Duration = Duration::from_secs(300);
+const LONGEST_BACK_OFF: Duration = Duration::from_mins(5);
 
 /// Earlier failures are forgotten this long after their back-off has ended.
-const FAILURE_MEMORY: Duration = Duration::from_secs(600);
+const FAILURE_MEMORY: Duration = Duration::from_mins(10);
 
 /// How long a program has to restart cancelled work, or to shut down, before that is reported.
 const CANCEL_GRACE: Duration = Duration::from_secs(3);

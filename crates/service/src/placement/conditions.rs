@@ -21,7 +21,7 @@ const OWN_CHANGES: Duration = Duration::from_secs(3);
 /// How long a program that works stays on a machine where it could not start again. A file may just be being replaced.
 /// The time doubles with each such move, until the program has had a stable run on this machine.
 const PATIENCE: Duration = Duration::from_secs(5);
-const LONGEST_PATIENCE: Duration = Duration::from_secs(24 * 3600);
+const LONGEST_PATIENCE: Duration = Duration::from_hours(24);
 
 /// A reason why a start would fail on this machine. A program that works is ended only for a better standby.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -19,7 +19,7 @@ use crate::back_off::{CRASHES, STARTED_WELL};
 const REPEATED: u32 = 2;
 
 /// How long a stall counts against a machine. It outlasts the interruption that it may have caused on the holder.
-const STALL_COUNTS: Duration = Duration::from_secs(120);
+const STALL_COUNTS: Duration = Duration::from_mins(2);
 
 /// One machine's recent stalls and interruptions.
 #[derive(Clone, Debug, Default)]

@@ -14,7 +14,7 @@ use super::{Candidacy, Placement};
 pub(super) const SETTLE: Duration = Duration::from_secs(2);
 
 /// The longest wait for a machine that restarts with new settings, whatever its record asks for.
-const LONGEST_RETURN: Duration = Duration::from_secs(120);
+const LONGEST_RETURN: Duration = Duration::from_mins(2);
 
 /// The machine for which a candidate delays its start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -241,7 +241,7 @@ pub(super) fn leads_on(at: At, unheard: Duration, timeout: Duration) {
 }
 
 /// For how long a change of the leader slows down the next, and how many do.
-const MEMORY: Duration = Duration::from_secs(600);
+const MEMORY: Duration = Duration::from_mins(10);
 const MAX_DOUBLINGS: usize = 6;
 
 /// For how long after a reconnect a change of the leader is put down to the outage, and does not count.

@@ -10,9 +10,9 @@ use crate::check::Checker::Convergence;
 const RECONNECTED: Duration = Duration::from_secs(30);
 
 /// Longer than the pause that a machine can have earned by its failures, and the run after it that ends its streak of crashes.
-const SETTLED: Duration = Duration::from_secs(45 * 60);
+const SETTLED: Duration = Duration::from_mins(45);
 
-const WATCHED: Duration = Duration::from_secs(30 * 60);
+const WATCHED: Duration = Duration::from_mins(30);
 
 impl Plant {
     pub(super) fn judge(&mut self) {

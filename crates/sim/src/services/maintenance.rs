@@ -13,7 +13,7 @@ use crate::check::Checker::Convergence;
 const CARRIED_OUT: Duration = Duration::from_secs(15);
 
 /// Longer than a drill of five machines.
-pub(super) const DRILLED: Duration = Duration::from_secs(120);
+pub(super) const DRILLED: Duration = Duration::from_mins(2);
 
 impl Plant {
     pub(super) fn try_maintenance(mut self) {

@@ -31,7 +31,7 @@ use machine::Machine;
 const NAME: &str = "collector";
 
 /// For how long faults and orders come.
-const TROUBLE: Duration = Duration::from_secs(600);
+const TROUBLE: Duration = Duration::from_mins(10);
 
 /// Runs these seeds, and returns those that failed. Each failed seed is printed at once, after its panic message.
 pub(crate) fn run(seeds: impl Iterator<Item = u64>, traces: bool) -> Vec<u64> {

@@ -18,7 +18,7 @@ const NOTICED: Duration = Duration::from_secs(5);
 const IN_TIME: Duration = Duration::from_secs(6);
 
 /// Longer than a failback, and the run after which a program is known to be no job.
-const SETTLED: Duration = Duration::from_secs(11 * 60);
+const SETTLED: Duration = Duration::from_mins(11);
 
 impl Plant {
     pub(super) fn try_promises(mut self) {

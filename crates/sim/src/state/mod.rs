@@ -58,7 +58,7 @@ const TURN: Micros = 40 * MS;
 const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The timeout of the request that makes room: the cluster may not be formed yet.
-const MAKE_ROOM: Duration = Duration::from_secs(60);
+const MAKE_ROOM: Duration = Duration::from_mins(1);
 
 /// How many leases are used at a time that are no locker's session.
 const LEASES: usize = 6;

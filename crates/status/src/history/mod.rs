@@ -39,7 +39,7 @@ pub const MAX_EVENTS: u64 = 100;
 pub const LEAST_PROOF: Duration = Duration::from_secs(5);
 
 /// A run of this length shows that a failback has succeeded, and ends a streak of crashes.
-pub const STABLE: Duration = Duration::from_secs(10 * 60);
+pub const STABLE: Duration = Duration::from_mins(10);
 
 /// How many of the newest events a note may be added to.
 const RECENT: u64 = 12;

@@ -77,7 +77,7 @@ impl Nodes {
     pub const CLUSTER: &str = "bench";
 
     /// How long a cluster may take to settle or to answer.
-    pub const PATIENCE: Duration = Duration::from_secs(60);
+    pub const PATIENCE: Duration = Duration::from_mins(1);
 
     /// Prepares the voters `gw-1`, `gw-2` and so on in `dir`; starts none. Their metrics are equal, so no leader hands
     /// over by itself.

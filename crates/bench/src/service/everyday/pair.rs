@@ -20,7 +20,7 @@ pub(super) const BOTH: [usize; 2] = [ACTIVE, STANDBY];
 
 /// The tutorial's settings. They are given as variables, so that a release without them can be measured too.
 pub(super) const DIRECT: &str = "0.0.0.0:7374";
-pub(super) const TAKE_OVER_AFTER: Duration = Duration::from_secs(60);
+pub(super) const TAKE_OVER_AFTER: Duration = Duration::from_mins(1);
 
 /// A pair that has not helped itself within this time waits for an operator.
 const PATIENCE: Duration = TAKE_OVER_AFTER.saturating_add(Duration::from_secs(30));

@@ -46,7 +46,7 @@ enum Stale {
 
 fn age(text: &str) -> Result<Duration, String> {
     let Span(age) = text.parse().map_err(|error| format!("{error}"))?;
-    match (Duration::from_millis(500)..=Duration::from_secs(24 * 3600)).contains(&age) {
+    match (Duration::from_millis(500)..=Duration::from_hours(24)).contains(&age) {
         true => Ok(age),
         false => Err("write a time from 500ms to 1d".to_owned()),
     }

@@ -21,7 +21,7 @@ const MESSAGE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The range of intervals and timeouts.
 const SHORTEST: Duration = Duration::from_millis(10);
-const LONGEST: Duration = Duration::from_secs(7 * 86_400);
+const LONGEST: Duration = Duration::from_hours(7 * 24);
 
 #[derive(Args, Clone)]
 #[command(next_help_heading = "Health")]

@@ -24,7 +24,7 @@ use super::spec::{Spec, Subject};
 const PATIENCE: Duration = Duration::from_secs(5);
 
 /// How often it is logged that a command keeps leaving processes.
-const LOG_INTERVAL: Duration = Duration::from_secs(600);
+const LOG_INTERVAL: Duration = Duration::from_mins(10);
 
 /// The variables that a command gets beside those of this process.
 pub(crate) type Environment = Vec<(&'static str, String)>;

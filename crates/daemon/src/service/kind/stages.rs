@@ -20,7 +20,7 @@ use crate::service::args::kind::KindArgs;
 use crate::service::steps;
 
 /// The default of `--promote-timeout`.
-const PROMOTE_TIMEOUT: Duration = Duration::from_secs(60);
+const PROMOTE_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// How long after the end of a tool the signal may arrive that has ended it.
 const SIGNAL_DELAY: Duration = Duration::from_millis(50);

@@ -38,7 +38,7 @@ const HEAD_START: Duration = Duration::from_secs(3);
 const EXAMINE_AGAIN: Duration = Duration::from_secs(5);
 
 /// The longest pause between two tries to attach: each may write the whole directory.
-const LONGEST_PAUSE: Duration = Duration::from_secs(60);
+const LONGEST_PAUSE: Duration = Duration::from_mins(1);
 
 pub(super) struct Resources {
     settings: Settings,

@@ -33,10 +33,10 @@ use words::Words;
 const TIMEOUT: Duration = Duration::from_secs(15);
 
 /// [`TIMEOUT`] with `--thorough`.
-const THOROUGH_TIMEOUT: Duration = Duration::from_secs(60);
+const THOROUGH_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// [`TIMEOUT`] for `setup` and `join`, which need all results also on a slow link.
-const SETUP_TIMEOUT: Duration = Duration::from_secs(120);
+const SETUP_TIMEOUT: Duration = Duration::from_mins(2);
 
 impl DoctorArgs {
     pub(crate) async fn run(mut self, context: &Context) -> Result<(), Failure> {

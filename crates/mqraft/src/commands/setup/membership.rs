@@ -19,7 +19,7 @@ use crate::status::statuses::{ask_all, facts};
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// How long a node may take to get its vote, beyond the take-over time that its peer may be waiting for.
-const PATIENCE: Duration = Duration::from_secs(60);
+const PATIENCE: Duration = Duration::from_mins(1);
 
 /// How long direct paths and the tiebreaker may take to come up once the node has its place.
 const SETTLING: Duration = Duration::from_secs(10);

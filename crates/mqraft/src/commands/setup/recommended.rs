@@ -14,7 +14,7 @@ use crate::commands::question::confirm;
 const FAILOVER_TIMES: [u64; 12] = [3, 5, 10, 15, 20, 30, 45, 60, 90, 120, 300, 900];
 
 /// Longer than most machines take to boot.
-const TAKE_OVER: Duration = Duration::from_secs(60);
+const TAKE_OVER: Duration = Duration::from_mins(1);
 
 /// The shortest failover time with at least this election timeout.
 pub(super) fn failover(election_timeout: Duration) -> Span {

@@ -11,7 +11,7 @@ use testkit::machines::now;
 use testkit::{Bench, SlowPath, logs_of, wait_for};
 
 /// How long a first start may take, until three have a vote.
-const FIRST_START: Duration = Duration::from_secs(180);
+const FIRST_START: Duration = Duration::from_mins(3);
 
 /// A line for the table, and whether the program ran for 99 % of `time` after its first start.
 ///

@@ -11,7 +11,7 @@ use testkit::machines::{Life, now};
 use testkit::{Bench, Broker, Process, wait_for};
 
 /// Two claims have to run out, one after the other.
-const TWO_CLAIMS: Duration = Duration::from_secs(60);
+const TWO_CLAIMS: Duration = Duration::from_mins(1);
 
 fn boot(bench: &Bench, id: &str) -> Process {
     bench.machine(id, &format!("--auto {}", bench.insecure()))

@@ -14,7 +14,7 @@ use testkit::{
 };
 
 /// A benchmark does a fixed amount of work, so unlike other commands it takes longer on a slower machine.
-const BENCHMARK_DEADLINE: Duration = Duration::from_secs(300);
+const BENCHMARK_DEADLINE: Duration = Duration::from_mins(5);
 
 type Rows = &'static [&'static str];
 

@@ -281,7 +281,7 @@ fn the_printed_configuration_binds_names_to_certificates() {
         let client = certificates.client("gw-1");
         let mqtt = at(&url).load_certificates(&ca, client.certificate, client.key);
         let doctor = Doctor::new(mqtt, "raft", "default", id, KeyRing::insecure());
-        let report = examine(doctor.timing(Duration::from_secs(60), None));
+        let report = examine(doctor.timing(Duration::from_mins(1), None));
         assert_eq!(report.severity() < Severity::Fault, fit, "{id}: {report:?}");
     }
     let without = examine(doctor(at(&url).tls(Some(ca), None, None)));

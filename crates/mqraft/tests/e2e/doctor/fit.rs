@@ -106,7 +106,7 @@ fn rabbitmq_is_fit() {
     let status = r#"{"v":1,"state":"offline","node":"gw-1"}"#;
     let offline = (topic.to_owned(), status.to_owned());
     leave(&broker.url(), topic, status);
-    let wait = Duration::from_secs(60);
+    let wait = Duration::from_mins(1);
     let doctor = doctor(at(&broker.url())).voters(["gw-1", "gw-2"]);
     let report = examine(doctor.timing(wait, None).timeout(wait));
     assert!(troubles(&report).is_empty(), "{report:?}");
@@ -122,7 +122,7 @@ fn rabbitmq_is_fit() {
 fn nats_is_fit() {
     require!(testkit::nats_or_skip());
     let broker = Nats::start();
-    let wait = Duration::from_secs(60);
+    let wait = Duration::from_mins(1);
     let doctor = doctor(at(&broker.url())).voters(["gw-1", "gw-2"]);
     let report = examine(doctor.timing(wait, None).timeout(wait));
     let noted = report.findings.iter();
@@ -176,7 +176,7 @@ fn every_way_to_a_broker_can_be_checked() {
     let old = at(&broker.url()).version(Version::V311);
     for mqtt in [tls, old, at(&broker.ws_url())] {
         let url = mqtt.url();
-        let wait = Duration::from_secs(60);
+        let wait = Duration::from_mins(1);
         let report = examine(doctor(mqtt).timing(wait, None).timeout(wait));
         let faults = |finding: &&Finding| finding.severity() == Severity::Fault;
         let faults: Vec<&Finding> = report.findings.iter().filter(faults).collect();

@@ -36,7 +36,7 @@ fn each_limit_of_a_broker_is_found() {
     ];
     for (line, planted) in table {
         let broker = Broker::builder().nodelay(true).line(line).start();
-        let wait = Duration::from_secs(60);
+        let wait = Duration::from_mins(1);
         let report = examine(doctor(at(&broker.url())).timing(wait, None).timeout(wait));
         for is_it in planted {
             let found = report.findings.iter().any(is_it);
@@ -55,7 +55,7 @@ fn each_limit_of_a_broker_is_found() {
 fn a_limit_that_ends_sessions_is_found() {
     let broker = Broker::builder().nodelay(true).start();
     let path = SlowPath::hanging_up_above(broker.port(), 20_480);
-    let wait = Duration::from_secs(60);
+    let wait = Duration::from_mins(1);
     let report = examine(doctor(at(&path.url())).timing(wait, None).timeout(wait));
     let found = |finding: &Finding| match finding {
         Finding::PacketLimit { max, announced } => !announced && (19_000..=20_480).contains(max),
@@ -70,7 +70,7 @@ fn a_limit_that_ends_sessions_is_found() {
 fn a_burst_beyond_a_brokers_queue_is_seen() {
     let broker = Broker::builder().nodelay(true).start();
     let path = SlowPath::dropping_bursts(broker.port(), 100);
-    let wait = Duration::from_secs(60);
+    let wait = Duration::from_mins(1);
     let report = examine(doctor(at(&path.url())).timing(wait, None).timeout(wait));
     let lost = |finding: &Finding| matches!(finding, Finding::Burst { sent, arrived, .. } if arrived < sent);
     assert!(report.findings.iter().any(lost), "{report:?}");

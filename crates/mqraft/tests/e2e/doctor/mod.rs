@@ -22,7 +22,7 @@ use testkit::{Bench, is_full, sized};
 /// In a sample, the timeouts are so long that a slow machine does not make the broker unfit.
 fn doctor(mqtt: Mqtt) -> Doctor {
     let doctor = Doctor::new(mqtt, "raft", "default", "gw-1", KeyRing::insecure());
-    let wait = Duration::from_secs(60);
+    let wait = Duration::from_mins(1);
     match is_full() {
         true => doctor,
         false => doctor.timing(wait, None).timeout(wait),

@@ -62,7 +62,7 @@ fn each_missing_right_is_named() {
             ))
             .start();
         let mqtt = at(&broker.url()).credentials("gw-1", "p");
-        let wait = Duration::from_secs(60);
+        let wait = Duration::from_mins(1);
         let doctor = doctor(mqtt)
             .requests(true)
             .mirror(true)
@@ -185,7 +185,7 @@ fn without_its_status_only_a_node_that_names_its_voters_is_fit() {
     let acl = allowed.map(|filter| format!("topic readwrite raft/default/{filter}\n"));
     let broker = Broker::builder().nodelay(true).acl(&acl.concat()).start();
     for (auto, severity) in [(false, Severity::Warning), (true, Severity::Fault)] {
-        let wait = Duration::from_secs(60);
+        let wait = Duration::from_mins(1);
         let report = examine(doctor(at(&broker.url())).auto(auto).timing(wait, None));
         assert_eq!(report.severity(), severity, "{report:?}");
     }
@@ -205,7 +205,7 @@ fn a_topic_that_ends_sessions_is_a_fault_only_where_a_node_cannot_leave_it_out()
     for (forbids, severity) in table {
         let broker = Broker::builder().nodelay(true).start();
         let path = SlowPath::hanging_up_at(broker.port(), forbids, &[0xE0, 1, 0x87]);
-        let wait = Duration::from_secs(60);
+        let wait = Duration::from_mins(1);
         let report = examine(doctor(at(&path.url())).timing(wait, None).timeout(wait));
         assert_eq!(report.severity(), severity, "{report:?}");
     }

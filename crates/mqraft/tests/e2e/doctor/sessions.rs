@@ -23,7 +23,7 @@ fn a_broker_that_asks_for_client_ids_is_fit_for_who_has_one() {
     let free = testkit::temp_dir();
     for one_session in [false, true] {
         let given = at(&broker.url()).client_id("plant-gw-1");
-        let wait = Duration::from_secs(60);
+        let wait = Duration::from_mins(1);
         let doctor = doctor(given).timing(wait, None).timeout(wait);
         let report = examine(doctor.one_session(one_session).data_dir(free.path()));
         assert!(troubles(&report).is_empty(), "{one_session}: {report:?}");

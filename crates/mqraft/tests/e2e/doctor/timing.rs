@@ -55,7 +55,7 @@ fn a_slow_broker_asks_for_longer_timeouts() {
 fn a_silent_clients_will_is_waited_for_if_asked() {
     let broker = Broker::builder().nodelay(true).start();
     let mqtt = at(&broker.url()).keep_alive(Duration::from_secs(1));
-    let wait = Duration::from_secs(60);
+    let wait = Duration::from_mins(1);
     let report = examine(doctor(mqtt).thorough(true).timeout(wait));
     let after = report.findings.iter().find_map(|finding| match finding {
         Finding::SilentWill { after, .. } => Some(*after),

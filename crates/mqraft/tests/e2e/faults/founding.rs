@@ -11,7 +11,7 @@ use serde_json::Value;
 use testkit::{Bench, Broker, Budget, Process, Rng, wait_for};
 
 /// By then all nodes are one cluster, also on a busy machine.
-const FOUNDED: Duration = Duration::from_secs(120);
+const FOUNDED: Duration = Duration::from_mins(2);
 
 /// How often to ask whether they are.
 const ASK_INTERVAL: Duration = Duration::from_millis(500);

@@ -12,7 +12,7 @@ use super::site::{Site, installed, poll_for};
 
 const ADDRESS: &str = "192.0.2.9";
 /// The recipe's `check-start`.
-const START: Duration = Duration::from_secs(900);
+const START: Duration = Duration::from_mins(15);
 
 /// Without `default_config`, which would search the network for devices.
 const CONFIGURATION: &str = "history:\nscene: !include scenes.yaml\n";

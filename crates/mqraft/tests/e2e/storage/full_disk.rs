@@ -8,7 +8,7 @@ use std::time::Duration;
 use raft_over_mqtt::{Client, Error, Mqtt};
 use testkit::{Bench, Process, Text, client, runtime, todays_program};
 
-const SOON: Duration = Duration::from_secs(60);
+const SOON: Duration = Duration::from_mins(1);
 const VALUE: usize = 32 << 10;
 
 #[test]

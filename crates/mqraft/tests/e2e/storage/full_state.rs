@@ -7,7 +7,7 @@ use raft_over_mqtt::{Client, Error, Mqtt};
 use testkit::{Bench, sized};
 
 /// How long a write may take that comes behind a snapshot of everything.
-const SLOW: Duration = Duration::from_secs(60);
+const SLOW: Duration = Duration::from_mins(1);
 
 /// How many write at once.
 const WRITERS: usize = 4;

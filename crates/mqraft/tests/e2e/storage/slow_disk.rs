@@ -34,7 +34,7 @@ fn no_write_waits_until_a_state_is_saved() {
             .into_iter()
             .any(|name| name.to_string_lossy().starts_with("snap-"))
     };
-    assert!(testkit::wait_for(Duration::from_secs(60), saved));
+    assert!(testkit::wait_for(Duration::from_mins(1), saved));
     // The second of two snapshots takes 1.6 s; one piece of it 26 ms.
     assert!(
         longest < testkit::time_limit(Duration::from_millis(800)),

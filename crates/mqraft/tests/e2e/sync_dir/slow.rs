@@ -8,7 +8,7 @@ use testkit::{Bench, Process, SlowPath, number_from_env};
 const PROGRAM: &str = "cd $MQRAFT_NODE; echo found $(tail -n 1 times)
     while :; do head -c 1000 /dev/urandom >> data; date +%s >> times; sleep 1; done";
 
-const WATCHED: Duration = Duration::from_secs(60);
+const WATCHED: Duration = Duration::from_mins(1);
 
 #[test]
 #[ignore = "long: .ci/campaign tests"]

@@ -26,7 +26,7 @@ const TTL: Duration = Duration::from_secs(10);
 const NOTICE_TIME: Duration = Duration::from_secs(20);
 
 /// How long the service gets to move.
-const MOVE_TIME: Duration = Duration::from_secs(300);
+const MOVE_TIME: Duration = Duration::from_mins(5);
 
 fn has_run_service(root: &Root) -> bool {
     root.stamp(MARKER).or(root.stamp(PROOF)).is_some()

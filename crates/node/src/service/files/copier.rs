@@ -22,7 +22,7 @@ use crate::coordination::lock::Fence;
 use crate::error::{Error, Result};
 
 /// The first and the longest pause before a copy that found no room is sent again.
-const FULL_PAUSES: (Duration, Duration) = (Duration::from_secs(15), Duration::from_secs(3600));
+const FULL_PAUSES: (Duration, Duration) = (Duration::from_secs(15), Duration::from_hours(1));
 
 pub(super) struct Copier {
     pub(super) machine: String,

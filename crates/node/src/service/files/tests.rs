@@ -23,7 +23,7 @@ use crate::service::{StoredFiles, SyncSettings, SyncedDir};
 use crate::testing::lone_node;
 use crate::{Cluster, Error};
 
-const TTL: Duration = Duration::from_secs(600);
+const TTL: Duration = Duration::from_mins(10);
 
 struct Machine {
     cluster: Cluster,

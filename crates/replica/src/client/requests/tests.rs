@@ -129,7 +129,7 @@ fn thousands_of_keep_alives_hold_up_no_write() {
 #[test]
 fn what_waits_long_holds_up_no_write() {
     let mut requests = Requests::new(ClientId(7));
-    let long = Duration::from_secs(600);
+    let long = Duration::from_mins(10);
     let waits = requests.submit(Token(0), Operation::Members, long, Time(0));
     waits.expect("room for one");
     for token in 1..=2 * MAX_ANSWERS as u64 {

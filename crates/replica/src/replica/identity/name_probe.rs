@@ -33,7 +33,7 @@ const MEASURE_INTERVAL: Duration = Duration::from_secs(10);
 const MEASURE_TIMEOUTS: u32 = 30;
 
 /// The longest interval while a slow link lengthens the timeouts, so that they shrink soon after it has recovered.
-const SLOW_LINK_INTERVAL: Duration = Duration::from_secs(60);
+const SLOW_LINK_INTERVAL: Duration = Duration::from_mins(1);
 
 /// How many probes are awaited at once, and for how long. The oldest is given up first. A sole voter of `elect` sends
 /// one after each heartbeat.
@@ -458,7 +458,7 @@ mod tests {
     fn a_pause_during_the_first_probe_does_not_count_as_a_slow_link() {
         let mut paused = node(7);
         let probes = connect(&mut paused, 0, Time(0));
-        let resumed = Time(0) + Duration::from_secs(60);
+        let resumed = Time(0) + Duration::from_mins(1);
         hear(&mut paused, &probes, resumed);
         assert!(matches!(paused.cx.phase, Phase::Probing { .. }));
         paused.step([Input::Tick], idle_at(resumed + 3 * PROBE_GIVEN_UP));

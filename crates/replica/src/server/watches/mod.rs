@@ -41,7 +41,7 @@ const MAX_WATCHES: usize = 16_384;
 const MAX_WATCHES_OF_ONE: usize = 2 * crate::client::watches::MAX_RANGES;
 
 /// The longest time that a client's watch is kept without a new request.
-const MAX_HOLD: Duration = Duration::from_secs(60);
+const MAX_HOLD: Duration = Duration::from_mins(1);
 
 /// How long a local caller waits before it gets an empty batch.
 const LOCAL_HOLD: Duration = Duration::from_secs(30);

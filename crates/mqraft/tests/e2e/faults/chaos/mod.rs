@@ -14,7 +14,7 @@ use testkit::{Budget, Rng, number_from_env};
 use writers::Writers;
 
 /// By then a write must have been acknowledged after a fault was healed.
-const PROGRESS: Duration = Duration::from_secs(60);
+const PROGRESS: Duration = Duration::from_mins(1);
 
 #[test]
 fn three_nodes_plain() {

@@ -25,7 +25,7 @@ const WATCHED: Duration = Duration::from_secs(3);
 /// Beyond the failover time: the program's start, and the second for which the neighbour waits for an answer.
 const START: Duration = Duration::from_secs(3);
 
-const REPAIRED: Duration = Duration::from_secs(120);
+const REPAIRED: Duration = Duration::from_mins(2);
 
 enum Spoil {
     /// A shell line on any machine.

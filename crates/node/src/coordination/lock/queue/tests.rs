@@ -12,7 +12,7 @@ use crate::kv::{Asks, Kv};
 use crate::testing::lone_node;
 use crate::{Client, Mqtt};
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const PATIENCE: Duration = Duration::from_mins(1);
 const PREFIX: Bytes = Bytes::from_static(b"_/lock/press/");
 
 async fn soon<T>(future: impl Future<Output = T>) -> T {

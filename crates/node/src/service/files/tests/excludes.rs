@@ -129,6 +129,6 @@ async fn the_holder_copies_a_file_as_soon_as_a_standby_removes_its_pattern() {
     tokio::select! {
         never = a.files.keep_copying(&cluster, &fence, std::sync::Arc::new(()), drop) => match never {},
         Err(error) = b.files.follow(&cluster) => panic!("{error}"),
-        stored = tokio::time::timeout(Duration::from_secs(60), stored) => stored.unwrap(),
+        stored = tokio::time::timeout(Duration::from_mins(1), stored) => stored.unwrap(),
     }
 }
