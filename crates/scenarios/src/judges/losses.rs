@@ -49,7 +49,7 @@ struct Machine {
 enum Disk {
     #[default]
     Empty,
-    /// It has gone back in time, and its node cannot know that.
+    /// It has gone back in time or was left out of a take-over, and its node cannot know that.
     Restored,
     /// Its node has missed a write, and knows that it may have.
     Behind,
@@ -159,6 +159,13 @@ impl<'a> Site<'a> {
             Disk::Empty => self.absent(at),
             _ => BTreeSet::new(),
         };
+        // A majority that is left out can go on by itself, and cannot know that it is outdated.
+        let left_out = self.absent(at);
+        for (name, machine) in self.machines.iter_mut().filter(|_| left_out.len() > 1) {
+            if left_out.contains(*name) {
+                machine.disk = Disk::Restored;
+            }
+        }
         // The call ends within this time, unless its process does.
         let times = at..at + LONG;
         let loss = Loss::new(Exemption::TakeOver, times, absent);

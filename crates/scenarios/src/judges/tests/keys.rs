@@ -245,3 +245,25 @@ fn two_clusters_that_run_in_turn_may_lose_writes_only_until_they_have_met() {
     assert!(after(68_000).is_empty());
     assert_eq!(after(99_000), ["durable.intact-disks"]);
 }
+
+#[test]
+fn nodes_that_a_take_over_has_left_out_may_lack_writes_only_if_no_running_node_has_them() {
+    let after = |data| {
+        let node = "a".into();
+        durable(&[vec![
+            (20_000, Fact::Down("b".into())),
+            (20_000, Fact::Down("c".into())),
+            (22_000, Fact::TakeOver("a".into())),
+            (23_000, Fact::TookOver { error: None }),
+            wrote(30_000, 3),
+            (40_000, Fact::Down("a".into())),
+            (40_000, Fact::Disk { node, data }),
+            (41_000, started("a")),
+            (41_000, started("b")),
+            (41_000, started("c")),
+            read(50_000, 2),
+        ]])
+    };
+    assert!(after(Data::Empty).is_empty());
+    assert_eq!(after(Data::Kept).len(), 1);
+}
