@@ -8,7 +8,7 @@
 //! |---|---|---|
 //! | has taken over from a silent peer | unless it had the only vote | when the peer follows it, or gives way |
 //! | has taken over from a peer without its data | unless the broker shows that the peer made no progress alone | by an operator |
-//! | lacks a committed entry that the broker shows | always | when the last leader gives way |
+//! | lacks a committed entry that the broker or another node shows | always | when the last leader, or that node, gives way |
 //!
 //! An operator or the program can always delete it, and so accept the loss. If a node returns with newer keys, its
 //! history wins (`split_brain/keys.rs`).
@@ -41,6 +41,8 @@ const PROPOSE_AGAIN: Duration = Duration::from_secs(2);
 pub(crate) struct KeyGuard {
     /// The last message on the topic `leader`, if it has a signed committed entry.
     hint: Option<LeaderRecord>,
+    /// The newest committed entry that a node with keys has reported while this one had no leader.
+    reported: Option<(Name, NodeKey, LogPosition)>,
     /// The process of this node that the broker is known to have seen until it last took part in its cluster.
     seen_process: Option<Incarnation>,
     /// The last term in which this node has begun to lead.
@@ -54,6 +56,16 @@ impl KeyGuard {
     /// Takes a message on the topic `leader`, or `None` if it has no signed committed entry.
     pub(crate) fn on_hint(&mut self, hint: Option<LeaderRecord>) {
         self.hint = hint;
+    }
+
+    /// Takes the last committed entry from a node's hello. `None` withdraws it, as when the two histories are being ranked.
+    pub(crate) fn on_hello(&mut self, from: &Name, key: NodeKey, entry: Option<LogPosition>) {
+        self.reported.take_if(|(_, known, _)| *known == key);
+        if let Some(entry) = entry
+            && (self.reported.as_ref()).is_none_or(|(.., known)| entry.is_up_to_date_with(*known))
+        {
+            self.reported = Some((from.clone(), key, entry));
+        }
     }
 
     /// This process knows a leader, or the broker retains the end of an earlier one.
@@ -127,11 +139,22 @@ impl KeyGuard {
         }
         let own_entries = unapplied.iter().filter(|it| it.term == raft.term()).count();
         let end = raft.position_at(Index(raft.last_index().0 - own_entries as u64))?;
-        let hint = self
-            .own_hint(node.cluster_id)
-            .filter(|it| is_beyond(it, end))?;
-        let peer = hint.leader.as_ref().and_then(|it| other_member(raft, it));
-        let record = self.record(node, Cause::OldLog, None, peer, end)?;
+        let reported = self.reported.take();
+        let hint = self.own_hint(node.cluster_id);
+        let record = match hint.filter(|it| is_beyond(it, end)) {
+            Some(hint) => {
+                let peer = hint.leader.as_ref().and_then(|it| other_member(raft, it));
+                self.record(node, Cause::OldLog, None, peer, end)?
+            }
+            None => {
+                let (name, key, _) = reported.filter(|(.., it)| !end.is_up_to_date_with(*it))?;
+                let name = Some(name.to_string());
+                MissingWrites {
+                    has_keys: true,
+                    ..self.record(node, Cause::OldLog, name, Some(key), end)?
+                }
+            }
+        };
         self.logged_until = raft.last_index() + node.queued_proposals + 1;
         Some(record.store())
     }

@@ -30,7 +30,7 @@ fn missing_writes(leader: &Name, nodes: &[String], cause: Cause) -> Problem {
             start,
         ),
         Cause::OldLog => (
-            format!("the broker shows that {leader} lacks later writes, which {nodes} may have"),
+            format!("{leader} lacks later writes, which {nodes} may have"),
             start,
         ),
     };

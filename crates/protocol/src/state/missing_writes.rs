@@ -49,7 +49,7 @@ pub enum Cause {
     /// A node has taken over from a peer that came back without its data.
     #[n(1)]
     LostDisk,
-    /// The broker showed a committed entry that the leader's log lacked.
+    /// The broker or another node showed a committed entry that the leader's log lacked.
     #[n(2)]
     OldLog,
 }

@@ -45,6 +45,11 @@ impl Replica {
             .lobby
             .evidence
             .on_hello(from, has_keys && !is_foreign);
+        let committed = hello.report.as_ref().and_then(|it| it.committed);
+        let counts =
+            has_keys && !is_foreign && !self.cx.is_led() && !self.split_brain.is_foreign(key);
+        let entry = committed.filter(|_| counts).map(|it| it.position);
+        self.key_guard.on_hello(from, key, entry);
         self.survivors
             .on_hello(&self.cx, self.backing.census(), from, process, &hello);
         self.on_peer_hello(from, key, &hello);
