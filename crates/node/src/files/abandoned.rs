@@ -56,8 +56,12 @@ fn remove_if(folder: &Path, is_disposable: fn(&Path) -> bool) {
     {
         if let Ok(lock) = File::open(dir.path.join("LOCK"))
             && lock.try_lock().is_ok()
-            && is_disposable(&dir.path)
         {
+            if !is_disposable(&dir.path) {
+                // Closing is not enough: a child that another thread is starting shares the file until its `exec`.
+                let _ = lock.unlock();
+                continue;
+            }
             let _ = fs::remove_dir_all(&dir.path);
             if cfg!(windows) {
                 // Some file systems remove the lock file only when it is closed.
