@@ -111,9 +111,10 @@ impl Replica {
                 .endpoint
                 .send_in_lobby(&me, &Body::Occupied(occupied));
         } else if self.cx.phase != Phase::Running && !self.name_probe.is_under_way() {
-            // The other process may have subscribed only after our probe had passed the broker.
+            // The other process may have subscribed only after our probe had passed the broker. Its answer may come after
+            // this node has begun to run, and both would stop if this one had claimed the name by then.
             self.probe();
-            self.await_namesakes(false);
+            self.await_namesakes(true);
         }
     }
 
@@ -137,9 +138,9 @@ impl Replica {
     }
 
     /// A running node has a new session: another process may have taken its name meanwhile.
-    pub(crate) fn await_namesakes(&mut self, was_cut_off: bool) {
+    pub(crate) fn await_namesakes(&mut self, yields: bool) {
         self.name_probe.reprobing = Some(self.cx.now + PROBE_GIVEN_UP.max(3 * self.cx.link_time()));
-        if was_cut_off {
+        if yields {
             self.name_probe.yields_until = self.name_probe.reprobing;
         }
     }
@@ -449,6 +450,25 @@ mod tests {
                 let answers = hear(&mut first, &frames, Time(0));
                 frames = hear(&mut later, &answers, Time(0));
             }
+            let stopped = [first, later].map(|node| node.cx.phase == Phase::Stopped);
+            assert_ne!(stopped[0], stopped[1]);
+        }
+    }
+
+    #[test]
+    fn one_of_two_stays_although_the_answer_to_a_second_probe_is_late() {
+        for (first, later) in [(7, 8), (8, 7)] {
+            let (mut first, mut later) = (node(first), node(later));
+            let missed = connect(&mut first, 0, Time(0));
+            hear(&mut first, &missed, Time(0));
+            let probe = connect(&mut later, 0, Time(0));
+            let answers = hear(&mut first, &probe, Time(0));
+            let late = hear(&mut later, &answers, Time(0));
+            let now = Time(0) + 2 * PROBE_TIME;
+            first.step([Input::Tick], idle_at(now));
+            let answers = hear(&mut first, &probe, now);
+            hear(&mut later, &answers, now);
+            hear(&mut first, &late, now);
             let stopped = [first, later].map(|node| node.cx.phase == Phase::Stopped);
             assert_ne!(stopped[0], stopped[1]);
         }
