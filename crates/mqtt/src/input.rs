@@ -94,7 +94,7 @@ pub enum TextError {
     /// An encoding that nothing else reads either.
     #[error("it is UTF-32 text; save it as UTF-8")]
     Utf32,
-    /// It contains a zero byte: it is binary, or UTF-16 without a byte-order mark.
+    /// The input contains a zero byte: it is binary, or UTF-16 without a byte-order mark.
     #[error("it is binary and not text; check that it is the right one, and save it as UTF-8")]
     Binary,
 }

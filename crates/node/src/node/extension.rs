@@ -109,7 +109,7 @@ impl NodeContext {
         self.shared.count_rejection(kind);
     }
 
-    /// Announces that so many brokers are being tested for whether they allow a second session.
+    /// Announces the number of brokers that are being tested for whether they allow a second session.
     pub fn try_sessions(&self, brokers: usize) {
         self.shared.try_sessions(brokers);
     }

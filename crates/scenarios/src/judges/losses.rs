@@ -49,7 +49,7 @@ struct Machine {
 enum Disk {
     #[default]
     Empty,
-    /// It has gone back in time or was left out of a take-over, and its node cannot know that.
+    /// The disk was restored or left out of a take-over, and its node cannot know that it is outdated.
     Restored,
     /// Its node has missed a write, and knows that it may have.
     Behind,

@@ -91,7 +91,7 @@ fn met(a: &mut Endpoint, b: &mut Endpoint) {
     }
 }
 
-/// What is asked in one step goes in one frame, as far as it fits.
+/// The requests of one step share a frame, up to its size limit.
 #[test]
 fn questions_of_one_step_share_a_frame() {
     let question = |key: Bytes| {
