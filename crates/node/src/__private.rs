@@ -17,8 +17,8 @@ pub use crate::brokers::session_trial::SessionTrial;
 pub use crate::brokers::setup::{checked, plain_session, random, subscriptions};
 pub use crate::brokers::topic_watch::{Heard, TopicWatch};
 pub use crate::clock::nap;
-pub use crate::coordination::contender::Progress;
-pub use crate::coordination::lock::queue::check_permits;
+#[cfg(feature = "coordination")]
+pub use crate::coordination::{contender::Progress, lock::queue::check_permits};
 pub use crate::fence_command::fence_process_group;
 pub use crate::files::abandoned::remove_abandoned;
 pub use crate::files::archive::{check_snapshot_path, is_unused_data_dir, replace_file};
@@ -63,6 +63,7 @@ pub fn fail_consumer(node: &crate::RaftNode, name: &str) {
 }
 
 /// Declares that a handler never blocks its thread, which saves a switch of threads on a runtime with one worker.
+#[cfg(feature = "consumers")]
 pub fn never_blocks(
     mut options: crate::consumer::ConsumeOptions,
 ) -> crate::consumer::ConsumeOptions {
@@ -71,11 +72,13 @@ pub fn never_blocks(
 }
 
 /// Stops the clock of a handler's timeout until the result is dropped, for a package whose program is not ready yet.
+#[cfg(feature = "consumers")]
 pub fn pause_timeout(out: &crate::consumer::Output) -> impl Send + use<> {
     out.pause_timeout()
 }
 
 /// Declares that a package's handler is running, until the result is dropped.
+#[cfg(feature = "consumers")]
 pub fn handler_runs(out: &crate::consumer::Output) -> Option<Running> {
     Some(out.leadership()?.running())
 }

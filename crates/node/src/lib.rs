@@ -52,7 +52,10 @@
 //!
 //! | Feature | Adds |
 //! |---|---|
-//! | `services` (default) | the module `service`, with failover by priority and health |
+//! | `consumers` (default) | `RaftNode::consume` and its variants |
+//! | `coordination` (default) | the module `coordination` |
+//! | `state-machine` (default) | the module `state_machine`; implies `coordination` |
+//! | `services` (default) | the module `service`, with failover by priority and health; implies `coordination` |
 //! | `websocket` (default) | brokers at `ws://` and `wss://` |
 //! | `lenient-certificates` (default) | certificates that OpenSSL accepts and rustls does not, such as those of X.509 version 1 |
 //! | `testing` | the module `testing`, with a cluster for unit tests; implies `broker` |
@@ -69,6 +72,16 @@
         reason = "clients through a node and synced directories need Unix"
     )
 )]
+#![cfg_attr(
+    not(all(feature = "consumers", feature = "state-machine")),
+    allow(
+        dead_code,
+        unnameable_types,
+        unreachable_pub,
+        unused_imports,
+        reason = "the core defines helpers and errors for the optional modules"
+    )
+)]
 
 // The API reference lists a type's methods in the order of their modules. The blank lines keep rustfmt from sorting these.
 mod node;
@@ -76,7 +89,9 @@ mod runtime;
 
 pub mod kv;
 
+#[cfg(feature = "consumers")]
 mod consumer;
+#[cfg(feature = "coordination")]
 pub mod coordination;
 
 #[doc(hidden)]
@@ -89,6 +104,7 @@ pub mod messaging;
 pub mod presence;
 #[cfg(feature = "services")]
 pub mod service;
+#[cfg(feature = "state-machine")]
 pub mod state_machine;
 #[cfg(feature = "testing")]
 pub mod testing;

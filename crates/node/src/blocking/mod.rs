@@ -27,13 +27,17 @@
 mod node;
 
 mod changes;
+#[cfg(feature = "consumers")]
+mod consumer;
 mod driver;
 mod kv;
 mod leadership;
 mod messaging;
 
 pub use self::changes::{PresenceChanges, Watch};
+#[cfg(feature = "consumers")]
+pub use self::consumer::Output;
 pub use self::kv::Kv;
 pub use self::leadership::Leadership;
-pub use self::messaging::{Messaging, Output, Subscription};
+pub use self::messaging::{Messaging, Subscription};
 pub use self::node::RaftNode;

@@ -96,6 +96,7 @@ pub(crate) use self::endpoint::Endpoint;
 pub use self::message::{Message, PublishOptions};
 pub use self::subscription::Subscription;
 pub use self::will::LastWill;
+#[cfg(feature = "consumers")]
 pub use crate::consumer::{ConsumeOptions, Output};
 pub use crate::error::messaging::{MessagingError, NotNow};
 

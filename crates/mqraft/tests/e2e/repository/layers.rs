@@ -158,8 +158,7 @@ const PURE: [(&str, &[&str]); 6] = [
 ];
 
 /// The library's dependencies on any platform, without the optional ones.
-const LIBRARY: [&str; 22] = [
-    "base64",
+const LIBRARY: [&str; 19] = [
     "bytes",
     "crc32fast",
     "fs4",
@@ -171,8 +170,6 @@ const LIBRARY: [&str; 22] = [
     "nix",
     "raft",
     "replica",
-    "ring",
-    "rmp-serde",
     "rustix",
     "serde",
     "serde_json",
