@@ -1,7 +1,7 @@
 //! A directory as the store needs it: the seam where the simulator puts a crashing disk.
 //!
 //! The trait is as small as the store allows, so that its second implementation,
-//! [`CrashDisk`](crate::CrashDisk), can say for each operation what a power cut leaves of it. The
+//! `CrashDisk`, can say for each operation what a power cut leaves of it. The
 //! rules both keep: bytes are durable after [`DiskFile::sync_data`], names after
 //! [`Disk::sync_dir`], and before that anything may or may not be there.
 

@@ -46,6 +46,7 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 
+#[cfg(feature = "simulation")]
 mod crash;
 mod directory;
 mod disk;
@@ -67,6 +68,7 @@ mod store;
 mod sys;
 mod unsynced;
 
+#[cfg(feature = "simulation")]
 pub use crash::{Counts, CrashDisk, CrashFile, Crashed};
 pub use disk::{Disk, DiskFile, LOCK, RealDisk, RealFile};
 pub use error::{OpenError, WriteError};
