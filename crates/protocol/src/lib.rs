@@ -20,8 +20,11 @@
 pub mod channel;
 pub mod hash;
 pub mod leader_record;
+mod map;
 pub mod name;
 pub mod state;
 pub mod tags;
 pub mod topic;
 pub mod wire;
+
+pub use map::map_of;

@@ -5,6 +5,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use crate::map_of;
+
 /// How many tags a node has at most.
 pub const MAX_TAGS: usize = 16;
 
@@ -54,7 +56,7 @@ impl Tags {
         let pairs = tags
             .into_iter()
             .map(|(key, value)| (key.into(), value.into()));
-        BTreeMap::from_iter(pairs).try_into()
+        map_of(pairs).try_into()
     }
 
     /// Returns the value of a tag.

@@ -84,6 +84,7 @@ pub use protocol::channel::peers::MAX_PEERS;
 pub use protocol::channel::refused::Refused;
 pub use protocol::hash::{digest, sha256};
 pub use protocol::leader_record::LeaderRecord;
+pub use protocol::map_of;
 pub use protocol::name::{MAX_NAME, Metric, MetricError, Name, NameError};
 pub use protocol::state::bounds::{
     Bounds, KEPT_BYTES, MAX_HISTORY, MAX_HISTORY_BYTES, MAX_STATE_BYTES, SNAPSHOT_BYTES,

@@ -15,6 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 pub use remedy::{ago, for_shell};
+use replica::map_of;
 use replica::{ConsumerStatus, NodeFacts, NodeStatus, Problem, Prospects, Replica};
 use survival::Site;
 pub use survival::Survival;
@@ -170,7 +171,7 @@ impl ClusterFacts {
             consumers: node.polled_consumers(),
             prospects: node.polled_prospects().collect(),
             leader: node.leader().map(|leader| leader.to_string()),
-            not_formed: waits.into_iter().collect(),
+            not_formed: map_of(waits),
             other_key: node.members_with_other_key(),
             cut_off: node.cut_off(),
             ..ClusterFacts::default()

@@ -73,7 +73,8 @@ impl Book {
                 json!({ "id": id(entry.key), "addresses": addresses }),
             )
         };
-        let nodes: serde_json::Map<String, Value> = self.nodes.iter().map(node).collect();
+        let mut nodes = serde_json::Map::new();
+        nodes.extend(self.nodes.iter().map(node));
         json!({ "id": id(self.owner), "port": self.port, "nodes": nodes })
     }
 

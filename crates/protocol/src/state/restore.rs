@@ -6,8 +6,6 @@
 //! and revision begin so far above the source's that nothing the former cluster gave out after the
 //! copy was made is given out again: a fencing token, a revision that a watcher waits for.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 use raft::{
     AgreedSettings, Configuration, Durable, HardState, Index, LeaseSource, LogPosition, NodeKey,
@@ -15,6 +13,7 @@ use raft::{
 };
 
 use crate::channel::keys::ClusterId;
+use crate::map_of;
 use crate::name::Name;
 use crate::state::snapshot_file::SavedSnapshot;
 use crate::state::store::Store;
@@ -102,7 +101,7 @@ fn found(
         nonce,
         clock,
     } = founder;
-    let voters = BTreeMap::from([(key, name.to_string())]);
+    let voters = map_of([(key, name.to_string())]);
     let formation = Formation {
         voters: voters.clone(),
         settings,
@@ -292,7 +291,7 @@ mod tests {
     fn formation() -> Formation {
         let voter = |n: u128| (NodeKey(n), format!("gw-{n}"));
         Formation::new(
-            BTreeMap::from([voter(1), voter(2), voter(3)]),
+            map_of([voter(1), voter(2), voter(3)]),
             Settings {
                 lease_ms: 300,
                 ..Settings::default()
@@ -373,7 +372,7 @@ mod tests {
         assert_eq!(founding.index, Index(5 + INDEX_RAISE));
         assert_eq!(founding.revision, 3 + INDEX_RAISE);
         let formation = &founding.formation;
-        let voters = BTreeMap::from([(NodeKey(7 << 64), "gw-9".to_owned())]);
+        let voters = map_of([(NodeKey(7 << 64), "gw-9".to_owned())]);
         assert_eq!(formation.voters, voters);
         assert_eq!(formation.settings.lease_ms, 300, "settings are kept");
         let source = super::tests::formation();

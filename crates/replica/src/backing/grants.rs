@@ -1,15 +1,15 @@
 //! The processes that back this leader.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
+use litemap::LiteMap;
 use protocol::wire::BackingReply;
 use raft::Time;
 
 #[derive(Default)]
 pub(crate) struct Grants {
     /// Until when each backs it, counted from the poll.
-    until: BTreeMap<u64, Time>,
+    until: LiteMap<u64, Time>,
     /// The answers to polls until this time are void.
     released_at: Option<Time>,
 }

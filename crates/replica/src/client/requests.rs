@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::time::Duration;
 
+use litemap::LiteMap;
 use protocol::name::Name;
 use protocol::state::sessions::{MAX_ANSWERS, MAX_SESSION_BYTES, largest_answer};
 use protocol::state::{LeaseId, RESERVED};
@@ -122,7 +123,7 @@ struct Pending {
     /// How many of its copies took the session for granted, and were not told that there is none.
     assuming: u32,
     /// The nodes that have answered. If two processes share a name, what is sent to it reaches both.
-    answerers: BTreeMap<Name, NodeKey>,
+    answerers: LiteMap<Name, NodeKey>,
     /// That was so: what one says of a copy the other may yet belie.
     is_shared: bool,
     /// How often in a row the leader was too busy for it, if it is no write.
@@ -224,7 +225,7 @@ impl Requests {
             is_answered: false,
             denied: 0,
             assuming: 0,
-            answerers: BTreeMap::new(),
+            answerers: LiteMap::new(),
             is_shared: false,
             put_off: 0,
             in_line: false,

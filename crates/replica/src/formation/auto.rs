@@ -21,6 +21,7 @@ use std::time::Duration;
 
 use litemap::LiteMap;
 use protocol::channel::link::Link;
+use protocol::map_of;
 use protocol::name::Name;
 use protocol::wire::{Formation, Hello, Holds};
 use raft::{Index, NodeKey, Time};
@@ -281,7 +282,7 @@ impl Lobby {
         if !has_listened && (!has_asked || self.is_formed_nearby(now) || self.is_for_another()) {
             return None;
         }
-        let voters = BTreeMap::from([(self.key, self.me.to_string())]);
+        let voters = map_of([(self.key, self.me.to_string())]);
         let record = Formation::auto(voters, self.settings);
         self.auto.as_mut()?.founds = Some(record.clone());
         Some(Step::Save(Holds::Formed(record)))

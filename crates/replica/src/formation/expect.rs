@@ -12,6 +12,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use protocol::map_of;
 use protocol::wire::{Formation, Holds, name};
 use raft::{NodeKey, Time};
 
@@ -57,9 +58,9 @@ impl Lobby {
             heard.hello.expect == Some(expect) && !matches!(heard.hello.holds, Holds::Formed(_))
         });
         let others = alike.map(|(name, heard)| (name.to_string(), heard.key));
-        let mut nodes: BTreeMap<String, NodeKey> = others.collect();
+        let mut nodes = map_of(others);
         nodes.insert(self.me.to_string(), self.key);
-        let nodes = nodes.into_iter().take(expect as usize).collect();
+        let nodes = map_of(nodes.into_iter().take(expect as usize));
         if nodes != self.choice.nodes {
             self.choice = Choice { nodes, since: now };
             self.news(now);
@@ -87,7 +88,7 @@ impl Lobby {
             return None;
         }
         let voters = nodes.iter().map(|(name, key)| (*key, name.clone()));
-        let record = Formation::new(voters.collect(), self.settings);
+        let record = Formation::new(map_of(voters), self.settings);
         (!self.is_refused(&record)).then_some(Step::Save(Holds::Accepted(record)))
     }
 

@@ -28,6 +28,7 @@ mod expect;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use protocol::map_of;
 use protocol::name::Name;
 use protocol::wire::{Formation, Hello, Holds, name};
 use raft::{NodeKey, Raft, Settings, Time};
@@ -138,7 +139,7 @@ pub(crate) fn voters(
         let name = |key| Some((key, configuration.name(key)?.to_owned()));
         configuration.all_voters().filter_map(name)
     });
-    let voters: BTreeMap<NodeKey, String> = voters.collect();
+    let voters = map_of(voters);
     match formation {
         Some(formation) if voters.is_empty() => formation.voters.clone(),
         _ => voters,
@@ -266,9 +267,7 @@ impl Lobby {
             false => self.heard.get(name).map(|heard| heard.key),
         };
         let voters = self.voters.iter();
-        voters
-            .filter_map(|name| Some((name.to_string(), key_of(name)?)))
-            .collect()
+        map_of(voters.filter_map(|name| Some((name.to_string(), key_of(name)?))))
     }
 
     /// Takes another node's hello, which is known to be fresh.
@@ -394,7 +393,7 @@ impl Lobby {
         if !all || !agreed {
             return None;
         }
-        let voters = keys.into_iter().map(|(name, key)| (key, name)).collect();
+        let voters = map_of(keys.into_iter().map(|(name, key)| (key, name)));
         let record = Formation {
             voters,
             settings: self.settings,
@@ -440,7 +439,7 @@ impl Lobby {
 
     /// Two voters with one key: they would count as one, and each would count for both.
     fn shared_key(&self) -> Option<Trouble> {
-        let mut names = BTreeMap::from([(self.key, &self.me)]);
+        let mut names = map_of([(self.key, &self.me)]);
         let others = self.heard.iter().filter(|(name, _)| **name != self.me);
         for (other, heard) in others {
             if let Some(one) = names.insert(heard.key, other).cloned() {
@@ -527,7 +526,7 @@ impl Lobby {
         if self.witness {
             return self.trouble(Trouble::NobodyLeads);
         }
-        let voters = BTreeMap::from([(self.key, self.me.to_string())]);
+        let voters = map_of([(self.key, self.me.to_string())]);
         let record = Formation::new(voters, self.settings);
         match &self.holds {
             Holds::Nothing => {

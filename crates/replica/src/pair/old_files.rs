@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use protocol::leader_record::LeaderRecord;
+use protocol::map_of;
 use protocol::name::Name;
 use raft::Time;
 
@@ -138,10 +139,7 @@ impl OldFiles {
         }
         let (revision, copies_in) = (node.store.revision(), node.services.copies);
         let copies = match &self.unchanged {
-            None => copies_in(&node.logged_state())
-                .into_iter()
-                .take(MAX_LISTED)
-                .collect(),
+            None => map_of(copies_in(&node.logged_state()).into_iter().take(MAX_LISTED)),
             Some(Unchanged {
                 copies, compared, ..
             }) => {

@@ -14,6 +14,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use protocol::channel::keys::{Incarnation, hex, hex_decode};
+use protocol::map_of;
 use protocol::name::{Metric, Name};
 use protocol::state::store::Store;
 use protocol::state::{Cursor, KeyEvent, KeyRange, NODES, Watched};
@@ -223,7 +224,7 @@ impl Agreed {
         let range = KeyRange::Prefix(Bytes::from_static(NODES));
         let pairs = store.pairs_of(&range);
         let read = pairs.filter_map(|(key, pair)| AgreedNode::read(key, &pair.value));
-        let now: BTreeMap<Name, AgreedNode> = read.map(|n| (n.name.clone(), n)).collect();
+        let now = map_of(read.map(|n| (n.name.clone(), n)));
         let gone = self.nodes.keys().filter(|name| !now.contains_key(*name));
         let gone: Vec<Name> = gone.cloned().collect();
         gone.into_iter().for_each(|name| self.set(name, None));

@@ -232,8 +232,8 @@ impl Survey {
         for ((place, _), seen) in self.nodes.iter().filter(|(_, seen)| seen.is_online) {
             *places.entry(place).or_insert(false) |= seen.signed == Signed::AsOurs;
         }
-        let mut places: Vec<(&Place, bool)> = places.into_iter().collect();
-        places.sort_by_key(|(_, has_our_key)| !has_our_key);
+        let (ours, others): (Vec<_>, Vec<_>) =
+            places.into_iter().partition(|(_, is_ours)| *is_ours);
         let flags = |(Place { prefix, cluster }, has_our_key): (&Place, bool)| {
             let key = if has_our_key { "" } else { " (another key)" };
             match *prefix == self.own.prefix {
@@ -241,7 +241,7 @@ impl Survey {
                 false => format!("--prefix {prefix} --cluster {cluster}{key}"),
             }
         };
-        places.into_iter().map(flags).collect()
+        ours.into_iter().chain(others).map(flags).collect()
     }
 }
 

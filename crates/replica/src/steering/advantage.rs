@@ -9,9 +9,9 @@
 //! - it has been there, of whatever size, for [`NOISY_HOLDS`] hold times;
 //! - it is clear (`clear_change.rs`), and has been for [`CLEAR_HOLD`].
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
+use litemap::LiteMap;
 use raft::{NodeKey, Time};
 
 use crate::steering::clear_change::CLEAR_HOLD;
@@ -28,7 +28,7 @@ pub(super) struct Advantages {
     /// Best node first.
     current: Vec<(NodeKey, Advantage)>,
     /// The largest recent jitter of each node, and when it was seen.
-    jitter: BTreeMap<NodeKey, (f64, Time)>,
+    jitter: LiteMap<NodeKey, (f64, Time)>,
 }
 
 #[derive(Clone, Copy)]
@@ -58,7 +58,7 @@ impl Advantages {
         Advantages {
             hold,
             current: Vec::new(),
-            jitter: BTreeMap::new(),
+            jitter: LiteMap::new(),
         }
     }
 
@@ -66,7 +66,7 @@ impl Advantages {
     pub(super) fn update(&mut self, margins: &[(NodeKey, f64)], now: Time) {
         self.jitter
             .retain(|_, (_, at)| now.since(*at) < JITTER_MEMORY);
-        let mut previous: BTreeMap<NodeKey, Advantage> = self.current.drain(..).collect();
+        let mut previous: LiteMap<NodeKey, Advantage> = self.current.drain(..).collect();
         for &(key, margin) in margins {
             let before = previous.remove(&key).unwrap_or(Advantage {
                 margin: 0.0,

@@ -7,7 +7,7 @@
 //!
 //! `growth.rs` and pairs use the same observations.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use raft::{MemberChange, NodeKey, Raft, Role, Time};
@@ -106,18 +106,13 @@ impl Steering {
     fn observe_nodes(&mut self, cx: &Context) {
         let Some(raft) = &cx.raft else { return };
         let configuration = raft.configuration();
-        let heard = |key: NodeKey| raft.follower(key).is_some_and(|f| f.is_heard);
-        let members = configuration.all_members().map(|key| (key, heard(key)));
-        let present: Vec<NodeKey> = cx.presence.active().map(|node| node.key).collect();
-        let observers = present.iter().filter(|key| !configuration.is_member(**key));
-        let mut answers: BTreeMap<NodeKey, bool> = observers.map(|key| (*key, true)).collect();
-        answers.extend(members);
-        let now = cx.now;
-        self.autopilot
-            .seen
-            .retain(|key, _| answers.contains_key(key));
-        for (key, answers) in answers {
-            self.autopilot.observe(key, answers, now);
+        let present = cx.presence.active().map(|node| node.key);
+        let nodes: BTreeSet<NodeKey> = present.chain(configuration.all_members()).collect();
+        self.autopilot.seen.retain(|key, _| nodes.contains(key));
+        for key in nodes {
+            let is_heard = raft.follower(key).is_some_and(|f| f.is_heard);
+            let answers = is_heard || !configuration.is_member(key);
+            self.autopilot.observe(key, answers, cx.now);
         }
     }
 

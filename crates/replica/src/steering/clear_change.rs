@@ -8,9 +8,10 @@
 //! The first samples of a metric that swings widely and slowly look exactly like clear changes. They can move the lead
 //! until [`NOISY_STEPS`] of them have been seen.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
+use litemap::LiteMap;
 use protocol::name::Metric;
 use raft::{NodeKey, Time};
 
@@ -32,7 +33,7 @@ const MAX_STEPS: usize = 32;
 
 /// The recent changes of each node's metric.
 #[derive(Default)]
-pub(super) struct MetricHistory(BTreeMap<NodeKey, Steps>);
+pub(super) struct MetricHistory(LiteMap<NodeKey, Steps>);
 
 struct Steps {
     metric: Metric,

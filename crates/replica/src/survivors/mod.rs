@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use protocol::channel::keys::Incarnation;
+use protocol::map_of;
 use protocol::name::Name;
 use protocol::wire::{Hello, TakeOver};
 use raft::{LogPosition, NodeKey, Time};
@@ -128,15 +129,15 @@ impl Survivors {
         let online = cx.presence.active().filter(|node| node.role != OBSERVER);
         // After a partition of the broker, presence may have missed some.
         let counted = census.into_iter().flat_map(|it| it.processes());
-        online
+        let unanswered = online
             .map(|it| (it.name.clone(), it.key))
             .chain(counted.map(|it| (it.name.clone(), it.key)))
             .filter(|(_, key)| {
                 *key != cx.endpoint.key
                     && !round.answers.contains_key(key)
                     && now.since(round.asked_at) < limit
-            })
-            .collect()
+            });
+        map_of(unanswered)
     }
 
     /// Chooses the node with the newest log from the answers that count. `own_end` is `None` if this node cannot take

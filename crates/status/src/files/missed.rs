@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use replica::map_of;
 use replica::{Action, Name, Store};
 
 use super::custody::{Behind, Custody};
@@ -39,7 +40,7 @@ pub(crate) fn copies(store: &Store) -> BTreeMap<String, String> {
         let chunks = manifest.iter().map(|chunk| replica::hex(&chunk.0));
         Some((service.to_owned(), chunks.collect()))
     };
-    keys.names().into_iter().filter_map(copy).collect()
+    map_of(keys.names().into_iter().filter_map(copy))
 }
 
 fn head(store: &Store, service: &str) -> Option<Head> {

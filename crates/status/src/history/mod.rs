@@ -21,6 +21,7 @@ pub use event::millis;
 pub use event::{EventKind, ServiceEvent};
 pub use output::{last_lines, without_colours};
 use raft::Time;
+use replica::map_of;
 use replica::reserved::HISTORY;
 use replica::{Action, KeyRange, KeyValue};
 use serde::{Deserialize, Serialize};
@@ -155,7 +156,7 @@ impl HistoryHead {
             .iter()
             .filter_map(read_event)
             .filter(|(_, number, _)| *number < first_new);
-        let stored: BTreeMap<_, _> = stored.map(|(_, number, event)| (number, event)).collect();
+        let stored = map_of(stored.map(|(_, number, event)| (number, event)));
         let mut draft = Draft {
             head: self,
             events: stored.clone(),

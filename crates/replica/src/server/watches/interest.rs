@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use litemap::LiteMap;
 use protocol::state::KeyRange;
 
 /// Watchers by what they watch.
@@ -10,7 +11,7 @@ pub(super) struct Interest<W> {
     keys: BTreeMap<Bytes, BTreeSet<W>>,
     prefixes: BTreeMap<Bytes, BTreeSet<W>>,
     /// The number of distinct prefixes of each length.
-    lengths: BTreeMap<usize, usize>,
+    lengths: LiteMap<usize, usize>,
     intervals: BTreeMap<KeyRange, BTreeSet<W>>,
 }
 
@@ -19,7 +20,7 @@ impl<W> Default for Interest<W> {
         Interest {
             keys: BTreeMap::new(),
             prefixes: BTreeMap::new(),
-            lengths: BTreeMap::new(),
+            lengths: LiteMap::new(),
             intervals: BTreeMap::new(),
         }
     }
@@ -82,9 +83,8 @@ impl<W: Clone + Ord> Interest<W> {
 
     /// The watched prefixes that hold `key`.
     fn prefixes_of(&self, key: &Bytes) -> impl Iterator<Item = (&Bytes, &BTreeSet<W>)> {
-        let lengths = self.lengths.range(..=key.len());
-        let prefixes =
-            lengths.filter_map(|(length, _)| self.prefixes.get_key_value(&key[..*length]));
+        let lengths = self.lengths.keys().take_while(|it| **it <= key.len());
+        let prefixes = lengths.filter_map(|length| self.prefixes.get_key_value(&key[..*length]));
         prefixes.filter(|(prefix, _)| KeyRange::Prefix((*prefix).clone()).contains(key))
     }
 }
