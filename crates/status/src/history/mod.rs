@@ -12,6 +12,8 @@
 //! Events are stored outside the service's key prefix, because every candidate and every status
 //! request reads that prefix in full.
 
+// What decodes or stores events is `inline`, so that a program without services does not compile it.
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -99,6 +101,7 @@ fn key(service: &str, number: u64) -> Bytes {
 }
 
 /// The service, number and event of a key below [`HISTORY`]; `None` if it cannot be read.
+#[inline]
 pub fn read_event(pair: &KeyValue) -> Option<(&str, u64, ServiceEvent)> {
     let rest = std::str::from_utf8(&pair.key).ok()?.strip_prefix(HISTORY)?;
     let (service, number) = rest.split_once('/')?;
@@ -111,6 +114,7 @@ pub fn read_event(pair: &KeyValue) -> Option<(&str, u64, ServiceEvent)> {
 }
 
 /// The events among the keys of one service, the oldest first.
+#[inline]
 pub fn read_history(pairs: &[KeyValue]) -> Vec<ServiceEvent> {
     let mut events: Vec<_> = pairs.iter().filter_map(read_event).collect();
     events.sort_by_key(|(_, number, event)| (event.token, *number));
@@ -143,6 +147,7 @@ impl HistoryHead {
     }
 
     /// The writes that store these notes. They must depend on the head being unchanged. `wall_ms` is `now` since 1970.
+    #[inline]
     pub fn append(
         self,
         service: &str,
@@ -295,6 +300,7 @@ impl Draft {
     }
 
     /// Adds an event, or counts it as a repetition. Returns its number.
+    #[inline]
     fn insert(&mut self, event: ServiceEvent) -> u64 {
         let newest_first = self.events.iter_mut().rev();
         let mut episode = newest_first.take_while(|(_, it)| it.may_repeat());
