@@ -4,7 +4,9 @@
 pub use ::service::{CheckRules, Tally};
 pub use mqtt::input;
 pub use raft::AgreedSettings;
-pub use replica::{Excess, KEEP_SESSIONS, LeaseChoice, Queue, Survey, reserved, utc};
+#[cfg(feature = "client")]
+pub use replica::Survey;
+pub use replica::{Excess, KEEP_SESSIONS, LeaseChoice, Queue, reserved, utc};
 pub use status::{SERVICES, short_line};
 pub use store::leave_to_owner;
 pub use tokio::sync::watch;

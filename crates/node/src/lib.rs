@@ -52,15 +52,16 @@
 //!
 //! | Feature | Adds |
 //! |---|---|
+//! | `client` (default) | `Client` and `Cluster`, for a process that is not a node |
 //! | `consumers` (default) | `RaftNode::consume` and its variants |
 //! | `coordination` (default) | the module `coordination` |
 //! | `state-machine` (default) | the module `state_machine`; implies `coordination` |
 //! | `services` (default) | the module `service`, with failover by priority and health; implies `coordination` |
 //! | `websocket` (default) | brokers at `ws://` and `wss://` |
 //! | `lenient-certificates` (default) | certificates that OpenSSL accepts and rustls does not, such as those of X.509 version 1 |
-//! | `testing` | the module `testing`, with a cluster for unit tests; implies `broker` |
+//! | `testing` | the module `testing`, with a cluster for unit tests; implies `broker` and `client` |
 //! | `broker` | the module `broker`, with an MQTT broker inside the process |
-//! | `sync-dir` | `service::SyncedDir`, a directory that moves with its service (Unix only); implies `services` |
+//! | `sync-dir` | `service::SyncedDir`, a directory that moves with its service (Unix only); implies `services` and `client` |
 //!
 //! Paths such as `docs/cli.md` refer to the manual in this crate's repository.
 
@@ -73,7 +74,7 @@
     )
 )]
 #![cfg_attr(
-    not(all(feature = "consumers", feature = "state-machine")),
+    not(all(feature = "client", feature = "consumers", feature = "state-machine")),
     allow(
         dead_code,
         unnameable_types,
@@ -112,14 +113,16 @@ pub mod testing;
 mod background;
 mod boxed;
 mod brokers;
+#[cfg(feature = "client")]
 mod client;
 mod clock;
+#[cfg(feature = "client")]
 mod cluster;
 mod direct;
 mod fence_command;
 mod files;
 mod legacy;
-#[cfg(unix)]
+#[cfg(all(unix, feature = "client"))]
 mod local_socket;
 mod log;
 mod metrics;
@@ -133,7 +136,9 @@ mod timeout;
 pub use brokers::connection::Mqtt;
 #[doc(no_inline)]
 pub use bytes::Bytes;
+#[cfg(feature = "client")]
 pub use client::Client;
+#[cfg(feature = "client")]
 pub use cluster::{Cluster, Leader};
 #[doc(inline)]
 pub use error::{Error, ErrorKind, Result};

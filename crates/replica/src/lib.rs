@@ -21,6 +21,14 @@
 
 mod announcer;
 mod backing;
+#[cfg_attr(
+    not(any(test, feature = "client")),
+    allow(
+        dead_code,
+        unreachable_pub,
+        reason = "a node uses only parts of this module"
+    )
+)]
 mod client;
 mod clock;
 pub mod consumer;
@@ -55,9 +63,9 @@ mod work;
 pub use announcer::KEEP_SESSIONS;
 pub use backing::MAX_REPLICAS;
 pub use client::requests::Token;
-pub use client::{
-    Client, ClientEffect, ClientEvent, ClientInput, ClientPlan, is_for_client, is_from_client,
-};
+#[cfg(any(test, feature = "client"))]
+pub use client::{Client, ClientEffect, ClientEvent, ClientInput, ClientPlan};
+pub use client::{is_for_client, is_from_client};
 pub use clock::{SteadyClock, SystemClocks};
 pub use failover::{Failover, FailoverError};
 pub use formation::Plan;
@@ -72,6 +80,7 @@ pub use pair::{Loss, PairEvent};
 pub use presence::agreed::{Agreed, AgreedNode, AgreedRole};
 pub use presence::observer::{Observer, ObserverInput};
 pub use presence::session_plan::SessionPlan;
+#[cfg(any(test, feature = "client"))]
 pub use presence::survey::Survey;
 pub use presence::{ActiveNode, Interest, MAX_NODES, PresenceEvent, PresenceRole};
 pub use protocol::channel::endpoint::{Announced, Publish};

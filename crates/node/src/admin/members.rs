@@ -3,7 +3,9 @@
 use raft::{AgreedSettings, Settings};
 use replica::{Change, Done, LeaseChoice, Members, Operation, Transfer};
 
+#[cfg(feature = "client")]
 use crate::client::Client;
+#[cfg(feature = "client")]
 use crate::cluster::Cluster;
 use crate::error::{Error, Result};
 use crate::kv::Kv;
@@ -16,6 +18,7 @@ pub struct Admin<'a>(Handle<'a>);
 #[derive(Clone, Copy, Debug)]
 enum Handle<'a> {
     Node(&'a RaftNode),
+    #[cfg(feature = "client")]
     Client(&'a Client),
 }
 
@@ -27,6 +30,7 @@ impl RaftNode {
     }
 }
 
+#[cfg(feature = "client")]
 impl Client {
     /// Returns a handle that reads and changes the cluster's members, and transfers its lead.
     pub fn admin(&self) -> Admin<'_> {
@@ -34,6 +38,7 @@ impl Client {
     }
 }
 
+#[cfg(feature = "client")]
 impl Cluster {
     /// Returns a handle that reads and changes the cluster's members, and transfers its lead.
     pub fn admin(&self) -> Admin<'_> {
@@ -75,6 +80,7 @@ impl Admin<'_> {
         let from = match self.0 {
             _ if to.is_some() => None,
             Handle::Node(node) => node.leader(),
+            #[cfg(feature = "client")]
             Handle::Client(_) => Some(self.members().await?.leader),
         };
         self.kv().transfer(to, from).await
@@ -83,6 +89,7 @@ impl Admin<'_> {
     fn kv(self) -> Kv {
         match self.0 {
             Handle::Node(node) => node.kv(),
+            #[cfg(feature = "client")]
             Handle::Client(client) => client.kv(),
         }
     }

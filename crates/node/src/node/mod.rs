@@ -13,7 +13,7 @@ pub(crate) mod leadership;
 mod elect;
 pub(crate) mod ending;
 pub(crate) mod extension;
-#[cfg(unix)]
+#[cfg(all(unix, feature = "client"))]
 mod local_clients;
 pub(crate) mod shared;
 pub(crate) mod status;

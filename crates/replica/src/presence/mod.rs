@@ -27,6 +27,7 @@ pub(crate) mod rush;
 pub(crate) mod session_plan;
 mod sessions;
 mod status;
+#[cfg(any(test, feature = "client"))]
 pub(crate) mod survey;
 pub(crate) mod window;
 
