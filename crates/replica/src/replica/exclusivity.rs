@@ -108,7 +108,7 @@ impl Replica {
     }
 
     /// Withholds the lease until this node's term is above one that another leader may have used.
-    pub(super) fn skip_term(&mut self, term: Option<Term>) {
+    pub(crate) fn skip_term(&mut self, term: Option<Term>) {
         if let Some(term) = term {
             self.split_brain.on_told(0, term);
         }

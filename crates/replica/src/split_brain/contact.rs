@@ -23,7 +23,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use raft::{Lease, NodeKey, Raft, Settings, Time};
+use raft::{Lease, NodeKey, Raft, Settings, Term, Time};
 
 use super::situation::Situation;
 use super::{Action, SplitBrain};
@@ -60,6 +60,8 @@ pub(super) struct Contact {
     has_right_since: Option<Time>,
     /// That heartbeat is a predecessor's. It gives the right to continue, but no lease.
     is_inherited: bool,
+    /// The last term of this leader that the broker or another voter is known to have.
+    recorded_term: Term,
     /// This node has taken over without an election, and has yet to acquire the right. Other leaders of its cluster
     /// may belong to the history that it has left.
     is_taking_over: bool,
@@ -84,8 +86,8 @@ struct BrokerContact {
     heartbeats: VecDeque<Time>,
     /// The newest heartbeat that has passed it.
     passed: Option<Time>,
-    /// When the first one was confirmed. The leader then publishes its term (`announcer/hint.rs`).
-    first_confirmed_at: Option<Time>,
+    /// The leader's term, and when it was published. That waits for the first confirmed heartbeat (`announcer/hint.rs`).
+    published: Option<(Term, Time)>,
     /// The leader that was asked whether it is exclusive, and when.
     asked: Option<(NodeKey, Time)>,
     /// When another node of this cluster last sent what may have been a heartbeat.
@@ -95,9 +97,9 @@ struct BrokerContact {
 }
 
 impl BrokerContact {
-    /// Whether a probe has come back that was sent after the leader published its term.
-    fn has_recorded_term(&self) -> bool {
-        self.first_confirmed_at.is_some() && self.heard_until > self.first_confirmed_at
+    /// Whether a probe has come back that was sent after the leader published this term.
+    fn has_recorded(&self, term: Term) -> bool {
+        (self.published).is_some_and(|(it, at)| it == term && self.heard_until > Some(at))
     }
 }
 
@@ -159,11 +161,15 @@ impl Contact {
         while let Some(at) = heartbeats.pop_front_if(|at| Some(*at) <= through) {
             session.passed = Some(at);
         }
-        if session.passed.is_some() {
-            session.first_confirmed_at.get_or_insert(node.now);
+        session.published.take_if(|(term, _)| *term != node.term());
+        if node.leads() && session.passed.is_some() {
+            session.published.get_or_insert((node.term(), node.now));
         }
-        // No other node stores a sole voter's term, so the broker has to have it before the first claim.
-        let is_recorded = !node.votes_alone() || session.has_recorded_term();
+        // No other node stores a sole voter's term, so the broker has to have it before the first claim in that term.
+        let is_recorded = !node.votes_alone() || session.has_recorded(node.term());
+        if node.leads() && is_recorded {
+            self.recorded_term = node.term();
+        }
         if self.confirmed.is_some() || (heard_until >= listens_until && is_recorded) {
             let passed = session.passed.filter(|at| node.now < *at + longest_gap);
             self.confirmed = self.confirmed.max(passed);
@@ -259,7 +265,7 @@ impl Contact {
 
     /// A sole voter sends a probe right behind the record of its term.
     fn record_probe_at(&self, node: &Situation<'_>) -> Option<Time> {
-        let at = self.session.first_confirmed_at?;
+        let (_, at) = self.session.published?;
         (node.leads() && node.votes_alone() && self.probed_at <= at)
             .then(|| at + HEARTBEAT_RESOLUTION)
     }
@@ -528,6 +534,9 @@ impl SplitBrain {
         let Some(contact) = &self.contact else {
             return Some(granted);
         };
+        if node.votes_alone() && contact.recorded_term != granted.epoch.term {
+            return None;
+        }
         let until = granted
             .until
             .min(contact.lease_start()? + contact.lease(node));

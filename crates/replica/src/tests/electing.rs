@@ -152,6 +152,24 @@ fn tokens_grow_in_a_new_cluster_by_the_disk_the_broker_or_the_clock_alone() {
 }
 
 #[test]
+fn a_sole_voter_claims_a_new_term_only_once_the_broker_has_it() {
+    let mut fleet = Fleet::electing().with(&["a"]);
+    let before = token(&fleet, "a");
+    let replica = &mut fleet.world.nodes.get_mut(&name("a")).unwrap().replica;
+    let higher = raft::Term(replica.term().0 + 5);
+    replica.skip_term(Some(higher));
+    // Nothing that these steps publish reaches the broker.
+    for _ in 0..5 {
+        fleet.world.step(&name("a"), vec![Input::Tick]);
+    }
+    let replica = &fleet.world.node("a").replica;
+    assert!(replica.term() > higher && replica.raft().unwrap().leads());
+    assert_eq!(replica.lease(), None);
+    fleet.run(10);
+    assert!(token(&fleet, "a") > before);
+}
+
+#[test]
 fn a_node_that_steps_down_hands_over_at_once_and_stays_behind() {
     let setups: [fn(&mut Config); 4] = [
         elect,
