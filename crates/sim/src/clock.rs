@@ -7,6 +7,7 @@ use raft::Time;
 use replica::{SteadyClock, SystemClocks};
 
 use crate::event::{Micros, SECOND};
+use crate::plan::Profile;
 use crate::rng::Rng;
 
 /// How far NTP slews a clock at most: chrony's default.
@@ -34,6 +35,12 @@ pub(crate) enum WallClocks {
     Skewed,
     /// Each jumps between the other three, forwards and backwards.
     Stepped,
+}
+
+impl Profile {
+    pub(crate) fn wall_clocks(&self) -> WallClocks {
+        WallClocks::ALL[self.wall_clocks as usize % WallClocks::ALL.len()]
+    }
 }
 
 impl WallClocks {

@@ -14,7 +14,7 @@ use store::{OpenError, WriteError};
 
 use crate::broker::Link;
 use crate::check::Seen;
-use crate::clock::{Clock, MAX_SLEW_PPM, WallClocks};
+use crate::clock::{Clock, MAX_SLEW_PPM};
 use crate::disk::{Attempt, Disk, Write, Written};
 use crate::event::{Event, MS, Micros, SECOND};
 use crate::faults::Fault;
@@ -231,8 +231,8 @@ impl World {
             let plan = client.plan();
             Process::Client(Box::new(client), plan)
         } else {
-            let has_replicas = self.plan.profile.has_replicas;
-            let mut bequest = self.sites.elections.on_start(host, has_replicas);
+            let elections = &mut self.sites.elections;
+            let mut bequest = elections.on_start(host, h.life, &self.plan.profile);
             if let Some((_, left)) = h.resumption.filter(|(key, _)| *key == h.disk.key) {
                 bequest = bequest.resuming(left);
             }
@@ -530,14 +530,13 @@ impl World {
 
     pub(crate) fn environment(&self, host: usize) -> Environment {
         let (profile, seed) = (&self.plan.profile, self.plan.seed ^ ((host as u64) << 32));
-        let clocks = WallClocks::ALL[profile.wall_clocks as usize % WallClocks::ALL.len()];
         let is_congested =
             profile.has_backlogs && !self.faults_end && self.now % (3 * SECOND) < 200 * MS;
         let messages = if is_congested { 1_000 } else { 0 };
         Environment {
             now: self.hosts[host].clock.read(self.now),
             suspended: self.hosts[host].clock.suspended(),
-            wall_clock: Some(clocks.read(seed, self.now)),
+            wall_clock: Some(profile.wall_clocks().read(seed, self.now)),
             backlog: Backlog {
                 messages,
                 bytes: 100 * messages,

@@ -12,6 +12,7 @@ use replica::{Bequest, Config, Failover, Input, Metric, Name, Replica, WorkEnd, 
 use super::SiteEvent;
 use crate::broker::Retained;
 use crate::check::Checker;
+use crate::clock::WallClocks;
 use crate::event::{Event, MS, Micros, SECOND};
 use crate::faults::Fault;
 use crate::plan::{Profile, Strike};
@@ -420,13 +421,38 @@ impl World {
 
 impl Elections {
     /// A process starts on a host. Unless it continues a retired one, its program starts afresh.
-    pub(crate) fn on_start(&mut self, host: usize, has_replicas: bool) -> Bequest {
+    pub(crate) fn on_start(&mut self, host: usize, life: u64, profile: &Profile) -> Bequest {
         // The simulator gives each process a new clock, so the times of the work's history would be meaningless.
         let program = self.programs.remove(&host);
         let bequest = program.and_then(|it| it.bequest);
-        // Across a partition, only the backers' memory carries the highest token.
-        self.has_forgotten |=
-            has_replicas && bequest.is_none() && !(self.past.is_empty() && self.open.is_empty());
+        // Across a partition, only the backers' memory and right clocks carry the highest token. A process may have backed
+        // a leader that makes its first claim only after that process has ended.
+        let may_have_backed = match profile.wall_clocks() {
+            WallClocks::Right => !(self.past.is_empty() && self.open.is_empty()),
+            _ => life > 1,
+        };
+        self.has_forgotten |= profile.has_replicas && bequest.is_none() && may_have_backed;
         bequest.unwrap_or_default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::history::tests::objects;
+
+    #[test]
+    fn a_falling_token_is_rejected_while_all_backers_remember() {
+        let plan = "auto true\nbridged_at 0.000001\nelects true\nhas_replicas true\nwall_clocks 2\nclients 0";
+        let mut world = World::new(plan.parse().expect("a plan"), false);
+        world.run_until(20 * SECOND);
+        let last = *world.sites.elections.past.last().expect("a leader");
+        let lower = Span {
+            token: last.token - 1,
+            from: last.until,
+            until: last.until + SECOND,
+            ..last
+        };
+        objects(Checker::FencingTokens, || world.judge_span(lower));
     }
 }
