@@ -44,7 +44,8 @@ pub struct Hello {
     /// How the sender stands in consensus. Clients and nodes without a cluster send none.
     #[n(9)]
     pub report: Option<Box<Report>>,
-    /// From an empty node: the nodes that store keys according to the broker, which may have forgotten that since.
+    /// From an empty node: the nodes that store keys according to the broker, which may have forgotten that since. From
+    /// a member: the peers that had keys, and have returned without state.
     #[cbor(n(10), with = "raft::codec::unless_default", has_nil)]
     pub keys_on: Vec<String>,
 }

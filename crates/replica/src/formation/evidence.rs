@@ -8,6 +8,8 @@
 //! | the same, and retained statuses | a stopped cluster, which may have services | all its nodes are back with empty disks |
 //! | an empty node's hello | what that node has read on the topic `leader` | it no longer says so, or an operator gives them up |
 //! | a peer's hello | that the peer stores user keys | the cluster has a leader |
+//! | the same, if the peer has since returned without state | that the keys may be in another directory | the cluster has a leader, or an operator gives them up |
+//! | a peer's hello that reports such a return | the same | it no longer does |
 //! | another data directory of this machine | that it holds user keys | the cluster has a leader |
 //!
 //! Nodes that may replace their cluster (`split_brain/refound.rs`) ignore the second row. An operator can overrule all.
@@ -21,6 +23,7 @@ use std::collections::BTreeSet;
 use protocol::channel::keys::ClusterId;
 use protocol::leader_record::LeaderRecord;
 use protocol::name::Name;
+use protocol::wire::{Hello, Holds};
 
 use crate::presence::MAX_NODES;
 use crate::trouble::Trouble;
@@ -45,6 +48,10 @@ pub(crate) struct Evidence {
     members: BTreeSet<Name>,
     /// Nodes of this node's cluster that have said that they store keys.
     peers_with_keys: BTreeSet<Name>,
+    /// Those of them that have since returned without state.
+    emptied: BTreeSet<Name>,
+    /// Nodes of this node's cluster that know of such a peer.
+    reporters: BTreeSet<Name>,
     pub(crate) on_disk: Option<KeysOnDisk>,
     /// This node's directory ends with its process, and presumably so did those of the others.
     pub(crate) is_ephemeral: bool,
@@ -54,6 +61,9 @@ impl Evidence {
     /// Takes a message on the topic `leader`. An empty one is an operator's word that the cluster is gone.
     pub(crate) fn on_hint(&mut self, topic: &str, record: Option<LeaderRecord>) {
         self.is_given_up = record.is_none();
+        if self.is_given_up {
+            self.forget_emptied();
+        }
         self.hint = record.map(|record| (topic.to_owned(), record));
     }
 
@@ -62,13 +72,30 @@ impl Evidence {
         set(&mut self.members, node, is_member);
     }
 
-    pub(crate) fn on_hello(&mut self, node: &Name, has_our_keys: bool) {
-        set(&mut self.peers_with_keys, node, has_our_keys);
+    pub(crate) fn on_hello(&mut self, node: &Name, hello: &Hello, is_foreign: bool) {
+        let is_empty = hello.holds == Holds::Nothing;
+        if is_empty && !self.is_ephemeral && self.peers_with_keys.contains(node) {
+            set(&mut self.emptied, node, true);
+        }
+        let has_keys = hello.standing.is_some_and(|it| !it.is_free_of_keys);
+        set(&mut self.peers_with_keys, node, has_keys && !is_foreign);
+        let reports = !(is_empty || is_foreign || hello.keys_on.is_empty());
+        set(&mut self.reporters, node, reports);
+        // Waiting beside a cluster that has a leader would only keep this node out of it.
+        if is_foreign && hello.standing.is_some_and(|it| it.is_led) {
+            self.forget_emptied();
+        }
+    }
+
+    fn forget_emptied(&mut self) {
+        self.emptied.clear();
+        self.reporters.clear();
     }
 
     /// This node's cluster has a leader, whose log and hint replace older evidence.
     pub(crate) fn on_leader(&mut self) {
         self.peers_with_keys.clear();
+        self.forget_emptied();
         self.on_disk = None;
     }
 
@@ -95,12 +122,14 @@ impl Evidence {
             .iter()
             .flat_map(|(_, hint)| &hint.keys_on)
             .chain(&self.peers_with_keys)
+            .chain(&self.emptied)
     }
 
-    /// The nodes that an empty node tells the others to wait for.
-    pub(super) fn holders_to_announce(&self) -> Vec<String> {
-        let hint = self.hint.iter().filter(|_| !self.is_ephemeral);
+    /// The nodes that this one tells the others to wait for.
+    pub(super) fn holders_to_announce(&self, is_empty: bool) -> Vec<String> {
+        let hint = self.hint.iter().filter(|_| is_empty && !self.is_ephemeral);
         hint.flat_map(|(_, hint)| &hint.keys_on)
+            .chain(&self.emptied)
             .map(Name::to_string)
             .collect()
     }
@@ -116,7 +145,8 @@ impl Evidence {
 
     /// Whether this node's cluster stores keys, even if its own log lacks them.
     pub(crate) fn shows_keys_in(&self, own: ClusterId) -> bool {
-        !self.peers_with_keys.is_empty() || self.key_owners(own).any(|is_own| is_own)
+        let peers = [&self.peers_with_keys, &self.emptied, &self.reporters];
+        peers.iter().any(|it| !it.is_empty()) || self.key_owners(own).any(|is_own| is_own)
     }
 
     /// Whether another cluster stores keys.

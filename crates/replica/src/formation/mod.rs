@@ -233,10 +233,7 @@ impl Lobby {
             auto: self.may_found(),
             standing: None,
             report: None,
-            keys_on: match self.holds {
-                Holds::Nothing => self.evidence.holders_to_announce(),
-                _ => Vec::new(),
-            },
+            keys_on: (self.evidence).holders_to_announce(self.holds == Holds::Nothing),
         }
     }
 

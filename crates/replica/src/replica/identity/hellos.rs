@@ -41,10 +41,7 @@ impl Replica {
         let key = process.0;
         let has_keys = hello.standing.is_some_and(|it| !it.is_free_of_keys);
         let is_foreign = hello.is_foreign_to(self.cx.lobby.formation());
-        self.cx
-            .lobby
-            .evidence
-            .on_hello(from, has_keys && !is_foreign);
+        self.cx.lobby.evidence.on_hello(from, &hello, is_foreign);
         let committed = hello.report.as_ref().and_then(|it| it.committed);
         let counts =
             has_keys && !is_foreign && !self.cx.is_led() && !self.split_brain.is_foreign(key);
