@@ -50,8 +50,8 @@ pub(crate) struct Evidence {
     peers_with_keys: BTreeSet<Name>,
     /// Those of them that have since returned without state.
     emptied: BTreeSet<Name>,
-    /// Nodes of this node's cluster that know of such a peer.
-    reporters: BTreeSet<Name>,
+    /// A member that knows of such peers, and their names.
+    reported: Option<(Name, Vec<String>)>,
     pub(crate) on_disk: Option<KeysOnDisk>,
     /// This node's directory ends with its process, and presumably so did those of the others.
     pub(crate) is_ephemeral: bool,
@@ -79,8 +79,10 @@ impl Evidence {
         }
         let has_keys = hello.standing.is_some_and(|it| !it.is_free_of_keys);
         set(&mut self.peers_with_keys, node, has_keys && !is_foreign);
-        let reports = !(is_empty || is_foreign || hello.keys_on.is_empty());
-        set(&mut self.reporters, node, reports);
+        self.reported.take_if(|(reporter, _)| reporter == node);
+        if !(is_empty || is_foreign || hello.keys_on.is_empty() || self.is_given_up) {
+            self.reported = Some((node.clone(), hello.keys_on.clone()));
+        }
         // Waiting beside a cluster that has a leader would only keep this node out of it.
         if is_foreign && hello.standing.is_some_and(|it| it.is_led) {
             self.forget_emptied();
@@ -89,7 +91,7 @@ impl Evidence {
 
     fn forget_emptied(&mut self) {
         self.emptied.clear();
-        self.reporters.clear();
+        self.reported = None;
     }
 
     /// This node's cluster has a leader, whose log and hint replace older evidence.
@@ -145,8 +147,9 @@ impl Evidence {
 
     /// Whether this node's cluster stores keys, even if its own log lacks them.
     pub(crate) fn shows_keys_in(&self, own: ClusterId) -> bool {
-        let peers = [&self.peers_with_keys, &self.emptied, &self.reporters];
-        peers.iter().any(|it| !it.is_empty()) || self.key_owners(own).any(|is_own| is_own)
+        !(self.peers_with_keys.is_empty() && self.emptied.is_empty())
+            || self.reported.is_some()
+            || self.key_owners(own).any(|is_own| is_own)
     }
 
     /// Whether another cluster stores keys.
@@ -173,6 +176,9 @@ impl Evidence {
     ) -> Option<Trouble> {
         if let Some(KeysOnDisk { path, .. }) = &self.on_disk {
             return Some(Trouble::KeysOnDisk { path: path.clone() });
+        }
+        if let Some((_, nodes)) = self.reported.clone() {
+            return Some(Trouble::KeysOffline { nodes });
         }
         let (topic, hint) = self.hint.as_ref()?;
         let nodes: Vec<String> = hint
