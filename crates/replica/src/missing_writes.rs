@@ -36,6 +36,13 @@ use crate::trouble::Trouble;
 /// How soon the deletion of the record is proposed again if it has not been applied.
 const PROPOSE_AGAIN: Duration = Duration::from_secs(2);
 
+/// How long the first leader after a restart waits for the answers of online voters, on a fast link and in commits.
+const ANSWER_TIME: Duration = Duration::from_secs(2);
+const ANSWER_COMMITS: u32 = 6;
+
+/// How many election timeouts a voter with a newer log has to win. It may be unable to.
+const DEFER_TIMEOUTS: u32 = 3;
+
 /// Tracks the evidence of writes that this node's log may lack.
 #[derive(Default)]
 pub(crate) struct KeyGuard {
@@ -47,6 +54,14 @@ pub(crate) struct KeyGuard {
     seen_process: Option<Incarnation>,
     /// The last term in which this node has begun to lead.
     checked_in: Term,
+    /// The end of its log before that term.
+    end: Option<LogPosition>,
+    /// This process has followed a leader, or has led. Its log is therefore no old copy.
+    has_known_leader: bool,
+    /// The voters that it has asked for their committed entries meanwhile, and when it last did.
+    asked: (Vec<NodeKey>, Time),
+    /// Until then, user keys wait for each online voter to accept this leader's log.
+    awaits_voters_until: Option<Time>,
     /// The log may have a record up to this entry.
     logged_until: Index,
     delete_at: Time,
@@ -71,6 +86,60 @@ impl KeyGuard {
     /// This process knows a leader, or the broker retains the end of an earlier one.
     pub(crate) fn on_process_seen(&mut self, process: Incarnation) {
         self.seen_process = Some(process);
+    }
+
+    /// The cluster has a leader, which may be this node.
+    pub(crate) fn on_leader(&mut self, cx: &Context) {
+        if !std::mem::replace(&mut self.has_known_leader, true) {
+            self.awaits_voters_until = Some(cx.now + cx.time_limit(ANSWER_TIME, ANSWER_COMMITS));
+        }
+        if !(cx.leads() && self.awaits_voters(cx)) {
+            self.awaits_voters_until = None;
+        }
+    }
+
+    /// Returns the online voters that a node with keys has yet to ask for their committed entries after its restart.
+    pub(crate) fn voters_to_ask(&mut self, node: &Situation<'_>) -> Vec<(Name, NodeKey)> {
+        if self.has_known_leader || !node.is_running || node.is_free_of_keys() {
+            return Vec::new();
+        }
+        let (asked, asked_at) = &mut self.asked;
+        let is_new = |key| key != node.key && node.is_voter(key) && !asked.contains(&key);
+        let new = node.presence.active().filter(|it| is_new(it.key));
+        let new = Vec::from_iter(new.map(|it| (it.name.clone(), it.key)));
+        if !new.is_empty() {
+            asked.extend(new.iter().map(|(_, key)| *key));
+            *asked_at = node.now;
+        }
+        new
+    }
+
+    /// Whether an online voter has committed entries that this restarted node lacks. Only restored disks could elect it.
+    pub(crate) fn defers_to_newer_log(&self, cx: &Context) -> bool {
+        let (Some(raft), Some((name, key, entry))) = (&cx.raft, &self.reported) else {
+            return false;
+        };
+        !self.has_known_leader
+            && !raft.last().is_up_to_date_with(*entry)
+            && cx.is_voter(*key)
+            && cx.reaches(*key, name.as_str())
+            && cx.now < self.asked.1 + DEFER_TIMEOUTS * raft.election_timeout()
+    }
+
+    /// Whether this leader has served no user keys yet, so that a record can still be stored.
+    pub(crate) fn is_checking(&self) -> bool {
+        self.awaits_voters_until.is_some()
+    }
+
+    /// Whether a voter may be about to show that a majority of restored disks has elected this node.
+    fn awaits_voters(&self, cx: &Context) -> bool {
+        let is_early = self.awaits_voters_until > Some(cx.now);
+        let Some(raft) = cx.raft.as_ref().filter(|_| is_early) else {
+            return false;
+        };
+        let has_answered = |key| (raft.follower(key)).is_none_or(|it| it.match_index > Index(0));
+        let mut others = cx.presence.active().filter(|it| it.key != raft.me());
+        others.any(|it| cx.is_voter(it.key) && !has_answered(it.key))
     }
 
     /// The broker may come back with an old file.
@@ -122,10 +191,11 @@ impl KeyGuard {
         }
     }
 
-    /// Looks at the log of a node that has just become the leader. Returns a record that it has to propose at once.
+    /// Looks at the log of a new leader, also after a voter's late answer. Returns a record that it has to propose at once.
     pub(crate) fn on_leading(&mut self, node: &Situation<'_>, storage: Storage) -> Option<Write> {
         let raft = node.raft?;
-        if std::mem::replace(&mut self.checked_in, raft.term()) == raft.term() {
+        let is_checked = std::mem::replace(&mut self.checked_in, raft.term()) == raft.term();
+        if is_checked && !(self.is_checking() && self.reported.is_some()) {
             return None;
         }
         let unapplied = raft.entries(node.store.applied() + 1);
@@ -137,17 +207,23 @@ impl KeyGuard {
         if logged.is_some_and(|it| it.term == raft.term()) || storage == Storage::Ephemeral {
             return None;
         }
-        let own_entries = unapplied.iter().filter(|it| it.term == raft.term()).count();
-        let end = raft.position_at(Index(raft.last_index().0 - own_entries as u64))?;
+        if !is_checked {
+            let own_entries = unapplied.iter().filter(|it| it.term == raft.term()).count();
+            self.end = raft.position_at(Index(raft.last_index().0 - own_entries as u64));
+        }
+        let end = self.end?;
         let reported = self.reported.take();
         let hint = self.own_hint(node.cluster_id);
-        let record = match hint.filter(|it| is_beyond(it, end)) {
+        let record = match hint.filter(|it| !is_checked && is_beyond(it, end)) {
             Some(hint) => {
                 let peer = hint.leader.as_ref().and_then(|it| other_member(raft, it));
                 self.record(node, Cause::OldLog, None, peer, end)?
             }
             None => {
-                let (name, key, _) = reported.filter(|(.., it)| !end.is_up_to_date_with(*it))?;
+                let is_missing = |it: LogPosition| {
+                    !end.is_up_to_date_with(it) && raft.position_at(it.index) != Some(it)
+                };
+                let (name, key, _) = reported.filter(|(.., it)| is_missing(*it))?;
                 let name = Some(name.to_string());
                 MissingWrites {
                     has_keys: true,
@@ -225,7 +301,7 @@ impl KeyGuard {
 
     /// The reason why the leader may not serve user keys, if there is one.
     pub(crate) fn refusal(&self, cx: &Context) -> Option<String> {
-        match cx.store.applied() < self.logged_until {
+        match cx.store.applied() < self.logged_until || self.is_checking() {
             true => Some("the leader is checking whether its keys are the newest".to_owned()),
             false => trouble(cx).map(|it| it.to_string()),
         }

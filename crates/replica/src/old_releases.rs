@@ -76,8 +76,8 @@ impl OldReleases {
     }
 
     /// Asks the old nodes again, and tells Raft whether it may lead. Returns the input that makes a leader step down.
-    pub(crate) fn update(&mut self, cx: &mut Context) -> Option<raft::Input> {
-        let mut declines = false;
+    /// With `declines`, the node has another reason not to lead.
+    pub(crate) fn update(&mut self, cx: &mut Context, mut declines: bool) -> Option<raft::Input> {
         for peer in self.peers.values_mut() {
             peer.old.take_if(|(_, at)| cx.now.since(*at) >= COUNTS_FOR);
             if peer.old.is_some() {

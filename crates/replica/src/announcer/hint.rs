@@ -18,6 +18,10 @@ const KEYS_LINGER: Duration = Duration::from_secs(1);
 /// How often the hint follows a log that grows. A restored disk that has missed less than this can go unnoticed.
 const COMMIT_INTERVAL: Duration = Duration::from_secs(10);
 
+/// How long the broker may take to deliver a retained hint, on a fast link and in commits.
+const RETAINED_TIME: Duration = Duration::from_secs(1);
+const RETAINED_COMMITS: u32 = 3;
+
 /// This node's message on the topic `leader`.
 #[derive(Default)]
 pub(super) struct LeaderHint {
@@ -32,6 +36,8 @@ pub(super) struct LeaderHint {
     keys_seen_at: Option<Time>,
     /// When the hint last got another committed entry.
     committed_at: Time,
+    /// The start of this session, until a message on the topic has come or gone.
+    pub(super) missing_since: Option<Time>,
 }
 
 impl LeaderHint {
@@ -113,6 +119,29 @@ impl Announcer {
     pub(crate) fn on_lead_lost(&mut self) {
         self.hint.published = None;
         self.hint.doubtful_until = None;
+    }
+
+    /// A message on the topic `leader` has arrived.
+    pub(crate) fn on_leader_record(&mut self) {
+        self.hint.missing_since = None;
+    }
+
+    /// Tells a broker that has lost the hint which members store keys, for a cluster that cannot elect a leader. New nodes
+    /// would otherwise start an empty cluster once this node is off.
+    pub(crate) fn restore_key_holders(&mut self, cx: &mut Context, survivors: &Survivors) {
+        let is_due = |at: &mut Time| cx.now >= *at + cx.time_limit(RETAINED_TIME, RETAINED_COMMITS);
+        if self.hint.missing_since.take_if(is_due).is_none() {
+            return;
+        }
+        let topic = cx.endpoint.topics.leader();
+        let record = LeaderRecord {
+            cluster_id: cx.endpoint.cluster_id().map(|id| id.to_string()),
+            keys_on: survivors.key_holders(cx),
+            ..LeaderRecord::default()
+        };
+        let payload = record.encode(&cx.endpoint.ring, &topic).into();
+        cx.effects
+            .push(Effect::Publish(Publish::retained(topic, payload)));
     }
 
     /// Returns `false` if this leader was cut off and no quorum has confirmed it since.

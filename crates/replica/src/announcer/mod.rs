@@ -51,6 +51,7 @@ impl Announcer {
 
     /// A session has begun, so both retained messages are published in it.
     pub(crate) fn on_connected(&mut self, cx: &Context, was_cut_off: bool) {
+        self.hint.missing_since = Some(cx.now);
         if let Some(raft) = cx.raft.as_ref().filter(|raft| was_cut_off && raft.leads()) {
             self.hint.doubtful_until = Some(cx.now + raft.configuration().settings.lease());
         }

@@ -10,6 +10,16 @@ use crate::replica::Replica;
 
 impl Replica {
     pub(super) fn publish_leader(&mut self) {
+        if self.cx.mode.is_elect()
+            && !self.cx.storage.is_ephemeral()
+            && self.cx.phase == Phase::Running
+            && self.cx.reaches_broker()
+            && !self.cx.is_led()
+            && self.voter_monitor.has_lost_quorum()
+            && !self.situation().is_free_of_keys()
+        {
+            (self.announcer).restore_key_holders(&mut self.cx, &self.survivors);
+        }
         let cx = &self.cx;
         if cx.role() != Some(Role::Leader)
             || cx.phase != Phase::Running
@@ -55,6 +65,7 @@ impl Replica {
 
     /// Passes a message on the topic `leader` to the parts that use it.
     pub(crate) fn on_leader_record(&mut self, topic: &str, payload: &[u8], retained: bool) {
+        self.announcer.on_leader_record();
         let record = LeaderRecord::parse(payload);
         let signed = record
             .as_ref()

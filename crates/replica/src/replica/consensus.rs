@@ -300,12 +300,7 @@ impl Replica {
         }
         if self.cx.role() == Some(Role::Leader) {
             self.announcer.on_leading(&mut self.cx);
-            if let Some(record) = self
-                .key_guard
-                .on_leading(&situation!(self), self.cx.storage)
-            {
-                self.cx.propose_own(record);
-            }
+            self.check_for_missing_writes();
         } else {
             self.announcer.on_lead_lost();
             self.server.on_lead_lost(&mut self.cx);
@@ -321,5 +316,13 @@ impl Replica {
         let before = index(&self.cx);
         self.consensus(input);
         index(&self.cx) != before
+    }
+
+    /// Has the leader record that its log lacks committed entries, if it does.
+    pub(super) fn check_for_missing_writes(&mut self) {
+        let storage = self.cx.storage;
+        if let Some(record) = self.key_guard.on_leading(&situation!(self), storage) {
+            self.cx.propose_own(record);
+        }
     }
 }

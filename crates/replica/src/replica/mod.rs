@@ -50,6 +50,7 @@ use crate::old_releases::OldReleases;
 use crate::pair::Pair;
 use crate::presence::PresenceEvent;
 use crate::presence::session_plan::SessionPlan;
+use crate::replica::split_brain::situation;
 use crate::roll_call::RollCall;
 use crate::server::Server;
 use crate::service_records::ServiceRecords;
@@ -270,11 +271,16 @@ impl Replica {
 
     /// Decides what old releases, other clusters and the pair's peer allow, before any request is served.
     fn update_permissions(&mut self) {
-        if let Some(input) = self.old_releases.update(&mut self.cx) {
+        for (name, key) in self.key_guard.voters_to_ask(&situation!(self)) {
+            self.send_hello(&name, key, true);
+        }
+        let defers = !self.cx.is_led() && self.key_guard.defers_to_newer_log(&self.cx);
+        if let Some(input) = self.old_releases.update(&mut self.cx, defers) {
             self.consensus(input);
         }
         if self.cx.is_led() {
             self.cx.lobby.evidence.on_leader();
+            self.key_guard.on_leader(&self.cx);
             if self.cx.reaches_broker() {
                 self.key_guard.on_process_seen(self.cx.endpoint.incarnation);
             }

@@ -43,10 +43,13 @@ impl Replica {
         let is_foreign = hello.is_foreign_to(self.cx.lobby.formation());
         self.cx.lobby.evidence.on_hello(from, &hello, is_foreign);
         let committed = hello.report.as_ref().and_then(|it| it.committed);
-        let counts =
-            has_keys && !is_foreign && !self.cx.is_led() && !self.split_brain.is_foreign(key);
+        let is_open = !self.cx.is_led() && !self.split_brain.is_foreign(key);
+        let counts = has_keys && !is_foreign && (is_open || self.key_guard.is_checking());
         let entry = committed.filter(|_| counts).map(|it| it.position);
         self.key_guard.on_hello(from, key, entry);
+        if self.key_guard.is_checking() {
+            self.check_for_missing_writes();
+        }
         self.survivors
             .on_hello(&self.cx, self.backing.census(), from, process, &hello);
         self.on_peer_hello(from, key, &hello);
