@@ -112,6 +112,10 @@ impl SplitBrain {
     ) {
         let key = process.0;
         let is_fork = self.is_fork(node, process, hello);
+        if !is_fork && self.others.is_fork(key, process.1) && hello.report.is_some() {
+            self.others.forget(key);
+            self.act(Action::StatusChanged);
+        }
         let is_formed = matches!(hello.holds, Holds::Formed(_));
         match is_formed && node.formation.is_none() {
             // If this node founds a cluster instead of joining that one, it has to know of it from the start.

@@ -159,6 +159,11 @@ impl SplitBrain {
         if self.others.is_fork(key, incarnation) {
             return;
         }
+        // The asker may have just left this history for the other one.
+        let may_lose = || (self.others.all()).any(|(.., it)| it.is_fork && !it.rank.is_first());
+        if matches!(message.body, RaftBody::Fetch(_)) && may_lose() {
+            return;
+        }
         if self.others.has_suspects(|other| other == key) && node.is_member(key) {
             self.others.on_member_heard(from);
         }
@@ -297,11 +302,26 @@ impl SplitBrain {
         let Some(report) = hello.report.as_ref().filter(|_| is_ours) else {
             return false;
         };
+        if self.has_converged(node, report) {
+            return false;
+        }
         let names_us = report.forked_from == Some(node.incarnation.0.into());
         let is_known =
             self.others.is_fork(key, incarnation) || self.history.has_diverged((key, incarnation));
         key != node.key
             && (names_us || is_known || self.holds_committed(node, report) == Some(false))
+    }
+
+    /// Whether both nodes have committed the same entry of their present term. A history without committed entries of
+    /// its own can end by following a third node.
+    fn has_converged(&self, node: &Situation<'_>, report: &Report) -> bool {
+        let is_of_term = |it: Committed| it.position.term == node.term() && it.chained.is_some();
+        node.is_led
+            && report.is_led
+            && !(node.leads() && report.leads)
+            && report.term == node.term()
+            && report.committed.is_some_and(is_of_term)
+            && self.holds_committed(node, report) == Some(true)
     }
 
     /// Whether our log holds another node's committed entry; `None` if it need not, or if that cannot be told.

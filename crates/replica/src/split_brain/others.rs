@@ -307,6 +307,11 @@ impl Others {
         self.entry(name, key).contact = Some(contact);
     }
 
+    /// The node has turned out to share our history.
+    pub(super) fn forget(&mut self, key: NodeKey) {
+        self.nodes.remove(&key);
+    }
+
     /// Handles a node's offline status. `stopped` names the process if the status is a farewell and not a will.
     pub(super) fn on_end(&mut self, key: NodeKey, stopped: Option<Incarnation>, now: Time) {
         self.clear_suspicion(key);
