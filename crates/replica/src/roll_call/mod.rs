@@ -103,7 +103,9 @@ impl RollCall {
         // answer, that node would create a second cluster. If another cluster already exists, such as a recovered one,
         // new nodes belong there.
         let is_member = cx.is_member(cx.endpoint.key) || cx.lobby.is_auto();
-        let must_answer = is_member && !cx.is_led() && !hears_other_cluster;
+        let leader = cx.raft.as_ref().and_then(raft::Raft::leader);
+        let has_leader = leader.is_some_and(|key| cx.reaches(key, &cx.display_name(key)));
+        let must_answer = is_member && !has_leader && !hears_other_cluster;
         cx.endpoint.observes = has_no_vote && !must_answer;
         // Ten thousand answers to one challenge would be too many.
         cx.endpoint.deaf_to_lobby = has_no_vote && self.agreed.len() > SMALL_CLUSTER;
