@@ -177,8 +177,11 @@ impl Steering {
         };
         let here: Vec<NodeKey> = votes.stay.iter().chain(&votes.spares).copied().collect();
         // A newcomer may be the replacement of a voter that has only just gone, and then the cluster has not grown.
-        let is_offline =
-            |(key, name): (&NodeKey, &String)| !cx.reaches(*key, name) || is_silent(key);
+        let is_behind =
+            |key| follower(key).is_some_and(|f| f.match_index < raft.configuration_index());
+        let is_offline = |(key, name): (&NodeKey, &String)| {
+            !cx.reaches(*key, name) || is_silent(key) || *key != cx.endpoint.key && is_behind(*key)
+        };
         let target = match cx.mode.is_elect() && configuration.voters.iter().any(is_offline) {
             true => target.min(configuration.voters.len().max(3)),
             false => target,
