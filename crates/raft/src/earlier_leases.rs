@@ -5,7 +5,7 @@
 //! 1. **A lease runs from the last heartbeat.** A quorum has heard the round from which a lease counts, and one of its
 //!    members votes in any later election. So each vote says how long ago that voter last heard a leader, and the
 //!    winner waits for one lease from the most recent of these times. Any quorum of votes will do, so a vote that arrives
-//!    after the election can shorten the wait.
+//!    after the election can shorten the wait. One of two voters has heard every round, and needs only its own time.
 //! 2. **Its holder can release it.** A leader that was exclusive in an epoch knows that all older leases are over.
 //!    Once its own work has stopped too, it names that epoch. If the winner's log has no newer one, no other leader can
 //!    have made a claim since.
@@ -157,6 +157,10 @@ impl Raft {
 
     /// A voter has granted its vote, and last heard a leader this long before. Older releases do not say when.
     pub(crate) fn on_voter_renewal(&mut self, micros_ago: u64) {
+        // Every quorum of two voters includes this node. A peer that had gone on alone would have a newer log.
+        if self.partner().is_some() && self.commit_index >= self.log.configured_at() {
+            return;
+        }
         let at = Time(self.now.0.saturating_sub(micros_ago));
         self.earlier_leases.renewed_at = self.earlier_leases.renewed_at.max(at);
     }
