@@ -39,6 +39,10 @@ pub(crate) enum Exemption {
     UnequalOptions,
     /// An `ephemeral` node rightly warns when it stops with the only copy of the keys.
     OnlyCopyEnds,
+    /// A new node with a shorter failover time could not learn of the lease of a leader that is cut off.
+    UnknownLease,
+    /// A replica rightly warns that it lacks a majority, while the others are stopped one by one.
+    ReplicasStopped,
 }
 
 impl Exemption {
@@ -64,6 +68,8 @@ impl Exemption {
             Exemption::NothingRetained => 8.0,
             Exemption::UnequalOptions => 8.0,
             Exemption::OnlyCopyEnds => 1.0,
+            Exemption::UnknownLease => 0.5,
+            Exemption::ReplicasStopped => 0.5,
         }
     }
 }

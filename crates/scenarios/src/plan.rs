@@ -317,6 +317,15 @@ impl Plan {
         self.steps.iter().any(|it| it.after.is_some())
     }
 
+    pub(crate) fn wipes_broker(&self) -> bool {
+        self.events()
+            .any(|it| matches!(it, Event::BrokerAway { keeps_data, .. } if !keeps_data))
+    }
+
+    pub(crate) fn may_lack_retained_messages(&self) -> bool {
+        self.broker.retains_nothing || self.wipes_broker()
+    }
+
     pub(crate) fn has_rollout(&self) -> bool {
         self.events().any(|it| matches!(it, Event::Rollout { .. }))
     }

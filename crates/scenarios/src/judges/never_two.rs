@@ -4,6 +4,7 @@ use std::cmp::Ordering;
 use std::collections::BTreeMap;
 
 use super::Court;
+use crate::exemption::Exemption;
 use crate::history::Fact;
 
 impl Court<'_> {
@@ -32,6 +33,10 @@ impl Court<'_> {
                         Ordering::Equal => "equal-failover",
                         Ordering::Greater => "longer-failover",
                     };
+                    if options == "shorter-failover" && self.is_unknown_to(first, second, *at) {
+                        self.exempt(Exemption::UnknownLease);
+                        continue;
+                    }
                     let mode = if self.plan.options.replicas {
                         "replicas"
                     } else {
@@ -44,5 +49,18 @@ impl Court<'_> {
                 _ => {}
             }
         }
+    }
+
+    /// Whether a node has started while the leader was cut off, on a broker without a record of the leader's lease.
+    fn is_unknown_to(&self, leader: &str, newcomer: &str, until: u64) -> bool {
+        let mut facts = self.history.0.iter().filter(|(at, _)| *at <= until);
+        let is_start = |fact: &Fact| matches!(fact, Fact::Started { node, .. } if node == newcomer);
+        let Some((started, _)) = facts.clone().find(|(_, fact)| is_start(fact)) else {
+            return false;
+        };
+        let is_cut_off = facts.any(|(at, fact)| {
+            matches!(fact, Fact::CutOff { node, time } if node == leader && (*at..at + time).contains(started))
+        });
+        is_cut_off && self.plan.may_lack_retained_messages()
     }
 }

@@ -19,7 +19,11 @@ impl Court<'_> {
             let span = self.span_at(*at).filter(|it| it.is_alone);
             let (phase, exemption) = match span.map(|it| it.phase) {
                 Some(Phase::Start) => ("start", None),
-                Some(Phase::Stop) => ("stop", None),
+                Some(Phase::Stop) => {
+                    let is_due =
+                        self.plan.options.replicas && message.contains("replicas, counting");
+                    ("stop", is_due.then_some(Exemption::ReplicasStopped))
+                }
                 Some(Phase::Event(Event::Rollout { surges, .. })) => {
                     ("rollout", self.reason_to_warn_in_rollout(*at, surges))
                 }

@@ -683,6 +683,14 @@ fn two_clusters_may_need_an_operator_only_with_keys_no_retained_messages_and_a_w
     assert!(!is_wrong(|_| {}, warning));
     assert!(is_wrong(|_| {}, "another warning"));
     assert!(is_wrong(|it| it.broker.retains_nothing = false, warning));
+    let wipe_instead = |it: &mut Plan| {
+        it.broker.retains_nothing = false;
+        it.steps[2].event = Event::BrokerAway {
+            time: 1_000,
+            keeps_data: false,
+        };
+    };
+    assert!(!is_wrong(wipe_instead, warning));
     assert!(is_wrong(|it| it.steps.truncate(1), warning));
     let drop_keys = |it: &mut Plan| it.work = Work::Lead { stores_key: false };
     assert!(is_wrong(drop_keys, warning));
@@ -779,4 +787,50 @@ fn the_floor_applies_only_once_all_nodes_have_run_for_the_longest_lease() {
     };
     assert_eq!(after_start(14_880), ["prompt.lead.leader-down"]);
     assert!(after_start(14_881).is_empty());
+}
+
+#[test]
+fn a_shorter_failover_may_overlap_only_with_a_lease_that_nobody_could_tell_of() {
+    let overlaps = |retains_nothing, cut_off_for, failover| {
+        let mut plan = plan(Work::Lead { stores_key: false });
+        plan.broker.retains_nothing = retains_nothing;
+        let started = |node: &str, failover| Fact::Started {
+            node: node.into(),
+            failover: Some(failover),
+        };
+        let (node, time) = ("a".into(), cut_off_for);
+        let history = History(vec![
+            (0, started("a", 30_000)),
+            (5_000, Fact::Begun("a".into())),
+            (20_000, Fact::CutOff { node, time }),
+            (21_000, started("b", failover)),
+            (27_000, Fact::Begun("b".into())),
+            (35_000, Fact::Ended("a".into())),
+        ]);
+        let findings = judge(&plan, &history);
+        (findings.iter()).any(|it| it.signature.starts_with("never-two"))
+    };
+    assert!(!overlaps(true, 20_000, 10_000));
+    assert!(overlaps(false, 20_000, 10_000));
+    assert!(overlaps(true, 500, 10_000));
+    assert!(overlaps(true, 20_000, 30_000));
+}
+
+#[test]
+fn replicas_that_are_stopped_may_warn_only_of_their_missing_majority() {
+    let is_noisy = |replicas, message: &str| {
+        let mut plan = plan(Work::Lead { stores_key: false });
+        plan.options.replicas = replicas;
+        let warning = Fact::Log {
+            node: "a".into(),
+            is_warning: true,
+            message: message.into(),
+        };
+        let history = History(vec![(0, phase(Phase::Stop)), (1_000, warning)]);
+        let findings = judge(&plan, &history);
+        findings.iter().any(|it| it.signature == "quiet-log.stop")
+    };
+    let lack = "this node reaches 2 of 5 replicas, counting itself";
+    assert!(!is_noisy(true, lack));
+    assert!(is_noisy(false, lack) && is_noisy(true, "gw-1 is late"));
 }

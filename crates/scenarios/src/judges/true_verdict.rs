@@ -91,16 +91,7 @@ impl Court<'_> {
     fn may_lose_partner(&self) -> bool {
         let surges = |it| matches!(it, Event::Rollout { surges: true, .. });
         let plan = self.plan;
-        let wipes = |it| {
-            matches!(
-                it,
-                Event::BrokerAway {
-                    keeps_data: false,
-                    ..
-                }
-            )
-        };
-        let may_lose_farewell = plan.has_overlap() || plan.has_keys() && plan.events().any(wipes);
+        let may_lose_farewell = plan.has_overlap() || plan.has_keys() && plan.wipes_broker();
         plan.round_trips.len() == 1 && may_lose_farewell && plan.events().any(surges)
     }
 
@@ -108,7 +99,7 @@ impl Court<'_> {
     /// its own, and an operator must then choose between the two clusters. The nodes have to warn of that.
     fn has_two_clusters_with_keys(&self) -> bool {
         self.plan.has_keys()
-            && self.plan.broker.retains_nothing
+            && self.plan.may_lack_retained_messages()
             && self.plan.has_overlap()
             && self.warnings_of("Two clusters of one name") > 0
     }
