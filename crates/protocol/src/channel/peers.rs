@@ -16,7 +16,7 @@
 //!
 //! A newly admitted incarnation ends the one before it: two processes that share a data directory
 //! do not take turns. When they hear of each other one of them stops (`replica/src/duplicates.rs`), and
-//! with the end of its session the other may prove itself again.
+//! with the end of its session, or after a silence, the other may prove itself again.
 //!
 //! A kept frame may be an old one of the same process: nothing shows its age. Consensus and
 //! formation bear that, as they bear a slow network; requests do not (a session may have been
@@ -53,6 +53,9 @@ pub const MAX_KEPT_TOTAL: usize = 8 << 20;
 
 /// How many ended processes of a peer are remembered.
 const MAX_ENDED: usize = 8;
+
+/// How long an admitted process may be silent before one that it has displaced is challenged again. Its will may never come.
+const DISPLACED_FOR: Duration = Duration::from_secs(10);
 
 /// How often one peer is challenged.
 const CHALLENGE_INTERVAL: Duration = Duration::from_millis(100);
@@ -191,9 +194,13 @@ impl Peers {
             peer.heard_at = now;
             return Ok(Received::Fresh(body));
         }
-        let peer = self.peers.get(&header.node_key);
-        if peer.is_some_and(|peer| peer.ended.contains(&header.incarnation)) {
-            return Ok(Received::Replayed);
+        if let Some(peer) = self.peers.get_mut(&header.node_key)
+            && peer.ended.contains(&header.incarnation)
+        {
+            if now.since(peer.heard_at) < DISPLACED_FOR {
+                return Ok(Received::Replayed);
+            }
+            peer.ended.retain(|it| *it != header.incarnation);
         }
         // Nothing is remembered of a sender that does not hold the key.
         let mut openers = Openers::default();
