@@ -58,7 +58,7 @@ impl Definition {
     }
 
     /// Whether the two may well run the same program.
-    pub(crate) fn has_same_program(&self, other: &Definition) -> bool {
+    pub fn has_same_program(&self, other: &Definition) -> bool {
         !self
             .differences(other)
             .iter()

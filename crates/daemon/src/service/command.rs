@@ -70,7 +70,7 @@ impl RunArgs {
         self.checks.hide_from_commands();
         let orphaned = Orphaned::from_env();
         if let Some(node) = self.child_of {
-            crate::log::name_service(&self.name);
+            crate::log::name_service(self.name());
             if orphaned.is_none() {
                 host::process::parent::end_with(node)?;
                 self.log_buffer.then(crate::log::program::keep_in_stdout);
@@ -206,6 +206,7 @@ impl LockArgs {
             repeat: Repeat::Never,
             key_file: layer.cluster_key_file,
             until_stdin_closes: false,
+            is_unnamed: false,
             is_child_of_node: false,
             revise: None,
             resolver: None,

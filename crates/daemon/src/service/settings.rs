@@ -41,6 +41,8 @@ pub(crate) struct Settings {
     /// The claim that the program needs before it runs.
     pub(crate) claim: Wanted,
     pub(crate) name: String,
+    /// The name is the default one.
+    pub(crate) is_unnamed: bool,
     /// This machine's name.
     pub(crate) node: String,
     pub(crate) command: Vec<OsString>,

@@ -276,7 +276,9 @@ impl Kv {
         Ok(())
     }
 
-    pub(super) async fn service_view(&self, name: &str) -> Result<ServiceView> {
+    /// Reads all records of a service.
+    #[doc(hidden)]
+    pub async fn service_view(&self, name: &str) -> Result<ServiceView> {
         Queue::check_name(name).map_err(Error::Refused)?;
         Ok(Feed::open(self, Some(name)).await?.keys.view(name))
     }

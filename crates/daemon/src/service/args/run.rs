@@ -31,8 +31,9 @@ use crate::settings::{Layer, NodeFlags, Span, places};
 #[command(next_help_heading = "Program")]
 pub struct RunArgs {
     /// Name of the service and of its election. Of all machines that use the same name, one runs its program.
-    #[arg(long, value_name = "NAME", default_value = "default")]
-    pub(crate) name: String,
+    /// Without it, a program that differs from the running one is refused [default: default]
+    #[arg(long, value_name = "NAME")]
+    pub(crate) name: Option<String>,
     /// Takes part in the cluster as a node, with the settings in the environment and in --config.
     #[arg(long)]
     pub(crate) node: bool,
@@ -94,6 +95,10 @@ pub struct RunArgs {
 }
 
 impl RunArgs {
+    pub(crate) fn name(&self) -> &str {
+        self.name.as_deref().unwrap_or("default")
+    }
+
     /// The parser for the words after `mqraft run`.
     pub(crate) fn parser() -> Command {
         RunArgs::augment_args(Command::new("run").no_binary_name(true))
@@ -149,7 +154,8 @@ impl RunArgs {
         checks.require_links(self.resources.addresses(), layer);
         let settings = Settings {
             claim: Wanted::Election,
-            name: self.name,
+            is_unnamed: self.name.is_none(),
+            name: self.name().to_owned(),
             node: machine,
             command: self.command,
             // The demotion is what ends a unit or a container.

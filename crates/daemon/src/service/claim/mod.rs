@@ -9,6 +9,7 @@
 //! the revision at which the machine joined the queue, so a later holder has a higher token.
 
 mod holding;
+mod other_program;
 mod ttl_warning;
 
 use std::sync::{Arc, Mutex, PoisonError};
@@ -175,7 +176,10 @@ impl Task {
             farewell.forget
         };
         let superseded = holding::log_superseded(candidate.clone());
+        let settings = self.settings.clone();
+        let refusal = other_program::refusal(&contact, &settings, self.ttl());
         let (ended, forget) = tokio::select! {
+            Some(refusal) = refusal => (Err(refusal), false),
             ended = self.contend() => (ended, false),
             forget = farewell => (Ok(()), forget),
             never = superseded => match never {},

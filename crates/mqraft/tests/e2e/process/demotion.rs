@@ -35,7 +35,7 @@ impl Plant {
     }
 
     fn site(&self, flags: &str, program: &str, demotion: &str) -> Process {
-        let words = format!("run {flags} {}", self.bench.insecure());
+        let words = format!("run --name default {flags} {}", self.bench.insecure());
         let mut command = self.bench.command(&words);
         command.args(["--on-demote", demotion, "--", "sh", "-c", program]);
         Process::start(command, &self.bench)

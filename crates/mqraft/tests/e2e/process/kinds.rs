@@ -100,8 +100,21 @@ fn a_promotion_that_fails_or_hangs_gives_way() {
     let hangs = ["--on-promote=sleep 600", "--promote-timeout=100ms"];
     let first = start(&bench, "one", &hangs);
     first.expect_log("--on-promote has not ended within 100ms");
-    let second = start(&bench, "two", &[PROMOTE]);
+    let second = start(&bench, "two", &[PROMOTE, "--name=default"]);
     expect_notes(&bench, &second, &["up two"]);
+}
+
+#[test]
+fn a_second_program_without_a_name_is_refused() {
+    let bench = Bench::start();
+    let _node = bench.lone_voter();
+    let first = start(&bench, "one", &[PROMOTE]);
+    expect_notes(&bench, &first, &["up one"]);
+    let mut second = start(&bench, "two", &["--", "sleep", "600"]);
+    second.expect_exit(2);
+    second.assert_logged("give each its own --name");
+    let named = start(&bench, "two", &[PROMOTE, "--name=other"]);
+    expect_notes(&bench, &named, &["up one", "up two"]);
 }
 
 #[test]
