@@ -5,7 +5,7 @@ use std::sync::Arc;
 use integrations::Data;
 use raft_over_mqtt::__private::{Outage, Progress, Queue};
 use raft_over_mqtt::Error;
-use raft_over_mqtt::kv::{KeyRange, Kv};
+use raft_over_mqtt::kv::Kv;
 use raft_over_mqtt::service::{
     Candidacy, Candidate, DEFAULT_PRIORITY, ServiceClaim, ServiceContender,
 };
@@ -124,17 +124,9 @@ async fn next_with_warnings(
 pub(crate) async fn must_give_way(kv: Kv, election: String, stall: Stall) {
     loop {
         stall.begun().await;
-        if has_standby(&kv, &election).await && stall.lasts() {
+        if kv.has_standby(&election).await && stall.lasts() {
             return;
         }
         stall.pause().await;
     }
-}
-
-async fn has_standby(kv: &Kv, election: &str) -> bool {
-    let Ok(queue) = Queue::Election.prefix(election) else {
-        return false;
-    };
-    let entries = kv.list(KeyRange::Prefix(queue)).await;
-    entries.is_ok_and(|entries| entries.pairs.len() > 1)
 }

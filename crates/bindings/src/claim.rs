@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use raft_over_mqtt::__private::Running;
+use raft_over_mqtt::__private::{FINISH_TIMEOUT, Running, Watchdog, WorkState};
 use raft_over_mqtt::coordination::Held;
 use raft_over_mqtt::service::{Candidate, ServiceClaim};
 use raft_over_mqtt::{Error, Leadership};
@@ -16,7 +16,8 @@ use tokio::time::timeout;
 
 use crate::candidate::Turn;
 use crate::closing::Notice;
-use crate::node::RELINQUISH;
+use crate::signals::Working;
+use crate::stall::Stall;
 
 /// How long a release waits until the other candidates have been told its reason.
 const FAREWELL: Duration = Duration::from_millis(500);
@@ -31,8 +32,12 @@ pub(crate) struct Claim {
     holding: Weak<dyn Holding>,
     will_release: Arc<AtomicBool>,
     candidate: Option<Candidate>,
-    /// Lets the node report work that has not released its leadership in time.
-    running: OnceLock<Option<Running>>,
+    /// Watches the work under a lock or an election. A leadership has its node's.
+    watchdog: Option<(Watchdog, Stall)>,
+    /// Tells when the lease of a lock or an election has ended.
+    lease_end: Option<watch::Receiver<bool>>,
+    /// Set once the program runs work that ends with a release.
+    running: OnceLock<(Option<Running>, Working)>,
 }
 
 /// The leadership or place that the task holds. It knows by the clock whether it is lost, also before a timer of the task runs.
@@ -66,19 +71,22 @@ impl Claim {
         let leadership = Arc::new(leadership);
         let holding = Arc::downgrade(&leadership);
         let (claim, lost, release) = Claim::new(token, holding);
+        let will_release = Arc::clone(&claim.will_release);
         tokio::spawn(async move {
-            let asked = until_released(leadership.lost(), async {}, &lost, release).await;
+            let overtime = pending_if(&will_release);
+            let asked = until_released(leadership.lost(), overtime, &lost, release).await;
             drop(taken(leadership).await);
             answer(asked, Ok(()));
         });
         claim
     }
 
-    /// Once `hung` ends, the place is given up without waiting for the program.
+    /// Once `hung` ends, the place is given up as soon as no work runs under it.
     pub(crate) fn on_place(
         held: ServiceClaim,
         mut turn: Option<Turn>,
         notice: Notice,
+        watchdog: (Watchdog, Stall),
         hung: impl Future<Output = ()> + Send + 'static,
     ) -> Claim {
         let token = held.token().value();
@@ -86,7 +94,10 @@ impl Claim {
         let holding = Arc::downgrade(&held);
         let (mut claim, lost, release) = Claim::new(token, holding);
         claim.candidate = turn.as_ref().map(|turn| turn.candidate.clone());
+        let (has_ended, lease_end) = watch::channel(false);
+        (claim.watchdog, claim.lease_end) = (Some(watchdog), Some(lease_end));
         let will_release = Arc::clone(&claim.will_release);
+        let candidate = claim.candidate.clone();
         tokio::spawn(async move {
             let losing = async {
                 tokio::select! {
@@ -101,22 +112,24 @@ impl Claim {
                     held.ended().await;
                 }
             };
-            // When its node or client ends, only work that will release it is waited for.
             let unattended = async {
-                notice.given().await;
-                if will_release.load(Ordering::Relaxed) {
-                    std::future::pending().await
+                tokio::select! {
+                    () = notice.given() => {}
+                    () = hung => candidate.iter().for_each(|it| it.crashed("its event loop hung")),
                 }
+                lost.send_replace(true);
+                pending_if(&will_release).await;
+            };
+            let ending = async {
+                held.ended().await;
+                has_ended.send_replace(true);
+                std::future::pending().await
             };
             let asked = tokio::select! {
+                biased;
+                never = ending => never,
                 asked = until_released(losing, overtime, &lost, release) => asked,
                 () = unattended => None,
-                () = hung => {
-                    if let Some(turn) = &turn {
-                        turn.candidate.crashed("its event loop hung");
-                    }
-                    None
-                }
             };
             lost.send_replace(true);
             if let Some(turn) = &turn {
@@ -148,6 +161,8 @@ impl Claim {
             holding,
             will_release: Arc::default(),
             candidate: None,
+            watchdog: None,
+            lease_end: None,
             running: OnceLock::new(),
         };
         (claim, is_lost, released)
@@ -168,11 +183,26 @@ impl Claim {
         !*self.lost.borrow() && self.holding.upgrade().is_some_and(is_held)
     }
 
-    /// The program releases it after its work, so a candidate that has to give way waits for that, however long.
+    /// The program releases it after its work. Nothing but the end of the lease passes it on before.
     pub(crate) fn will_release(&self) {
         self.will_release.store(true, Ordering::Relaxed);
-        self.running
-            .get_or_init(|| self.of_leadership(Leadership::running));
+        self.running.get_or_init(|| (self.watch(), Working::new()));
+    }
+
+    fn watch(&self) -> Option<Running> {
+        let Some((watchdog, stall)) = &self.watchdog else {
+            return self.of_leadership(Leadership::running);
+        };
+        let (holding, lost, stall) = (self.holding.clone(), self.lost(), stall.clone());
+        Some(watchdog.watch(Arc::new(
+            move || match holding.upgrade().is_some_and(|it| it.is_held()) {
+                true => WorkState::Covered {
+                    is_stalled: stall.lasts(),
+                    is_awaited: *lost.borrow(),
+                },
+                false => WorkState::Uncovered,
+            },
+        )))
     }
 
     /// Counts against a candidate, unless the loss of the claim may be the cause. The error's text may hold a secret, and
@@ -188,17 +218,35 @@ impl Claim {
         self.lost.subscribe()
     }
 
+    /// Tells when the lease of a lock or an election ends. A leadership has none.
+    pub(crate) fn lease_end(&self) -> Option<watch::Receiver<bool>> {
+        match self.lease_end.as_ref()? {
+            // After a pause of the process, the clock knows it before any timer does.
+            _ if !self.holding.upgrade().is_some_and(|it| it.is_held()) => {
+                Some(watch::channel(true).1)
+            }
+            end => Some(end.clone()),
+        }
+    }
+
     /// Tells its work to stop. It is held until it is released.
     pub(crate) fn interrupt(&self) {
         self.lost.send_replace(true);
     }
 
     pub(crate) async fn release(self) -> Result<(), Error> {
+        drop(self.running);
         let (released, done) = oneshot::channel();
         if self.release.send(released).is_err() {
             return Ok(());
         }
         done.await.unwrap_or(Ok(()))
+    }
+}
+
+async fn pending_if(flag: &AtomicBool) {
+    if flag.load(Ordering::Relaxed) {
+        std::future::pending().await
     }
 }
 
@@ -225,7 +273,7 @@ async fn until_released(
         () = losing => {
             is_lost.send_replace(true);
             let forgotten = async {
-                tokio::time::sleep(RELINQUISH).await;
+                tokio::time::sleep(FINISH_TIMEOUT).await;
                 overtime.await;
             };
             tokio::select! {

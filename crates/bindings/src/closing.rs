@@ -3,13 +3,14 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use raft_over_mqtt::__private::Watchdog;
 use raft_over_mqtt::kv::Kv;
-use tokio::sync::watch;
+use tokio::sync::{Mutex, watch};
 use tokio::time::timeout;
 
 use crate::failure::Failure;
 
-/// How long work may take to end, and the cluster to answer. What is left then ends with its lease.
+/// How long the cluster may take to answer. What is left then ends with its lease.
 const PATIENCE: Duration = Duration::from_secs(2);
 
 /// How long the places in queues may take to be given up.
@@ -20,6 +21,8 @@ const LAST_REQUEST: Duration = Duration::from_millis(500);
 pub(crate) struct Closing {
     has_begun: watch::Sender<bool>,
     has_contended: AtomicBool,
+    /// Only one task can wait for a watchdog.
+    turn: Mutex<()>,
 }
 
 /// Tells a claim, or a wait for one, of that end, which waits until this is dropped.
@@ -31,9 +34,13 @@ impl Closing {
         Notice(self.has_begun.subscribe())
     }
 
-    /// Ends all claims and waits, and waits for that.
-    pub(crate) async fn give_up(&self, kv: Kv) {
+    /// Ends all claims and waits, and waits for that, and first for the `work` under them.
+    pub(crate) async fn give_up(&self, kv: Kv, work: &Watchdog) {
         self.has_begun.send_replace(true);
+        let _turn = self.turn.lock().await;
+        while work.is_busy() {
+            work.returned().await;
+        }
         let has_ended = timeout(PATIENCE, self.has_begun.closed()).await.is_ok();
         if has_ended && self.has_contended.swap(false, Ordering::Relaxed) {
             // A wait that was dropped revokes its lease in the background. A request that is made after it, and

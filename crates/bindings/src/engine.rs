@@ -16,6 +16,7 @@ use crate::node::NodeState;
 use crate::operations::carry_out;
 use crate::request::{Operation, Request};
 use crate::stall::Heart;
+use crate::ties::Ties;
 use crate::{lock, runtime};
 
 /// Carries out requests for one program, or for one thread or event loop of it.
@@ -61,7 +62,8 @@ impl Engine {
     }
 
     /// Begins a request; its answer comes under the number that this returns.
-    pub fn ask(&self, request: Request) -> u64 {
+    pub fn ask(&self, mut request: Request) -> u64 {
+        let ties = Ties::of(&mut request, &self.inner.handles);
         let number = self.inner.last.fetch_add(1, Ordering::Relaxed) + 1;
         let inner = Arc::clone(&self.inner);
         // Tasks do not start in the order in which they were spawned, so a call gets none.
@@ -83,9 +85,28 @@ impl Engine {
         let mut work = Box::pin(async move {
             let on = request.on;
             let node = inner.handles.node(on).ok();
+            let caller = request
+                .work
+                .as_ref()
+                .and_then(|_| inner.handles.access(on).ok());
+            let mut waits = Vec::new();
+            for watchdog in caller.iter().flat_map(|it| it.watchdogs()) {
+                match request.operation {
+                    // The stop would wait for the work that waits for it.
+                    Operation::Stop => watchdog.forget_all(),
+                    _ => waits.push(watchdog.waiting()),
+                }
+            }
             let warn = |failure| inner.warn(number, failure);
             let done = match (
-                carry_out(request, number, &inner.handles, &inner.heart, &warn).await,
+                ties.limit(carry_out(
+                    request,
+                    number,
+                    &inner.handles,
+                    &inner.heart,
+                    &warn,
+                ))
+                .await,
                 node,
             ) {
                 (Err(failure), Some(node)) => Err(node.explain(failure).await),
@@ -163,7 +184,7 @@ impl Engine {
         self.inner.handles.remove(handle);
     }
 
-    /// A sign of life of the program. Without one for a while it gives up the lead and its elections.
+    /// A sign of life of the program. Without one for a while it counts as hanging.
     pub fn beat(&self) {
         self.inner.heart.beat();
     }

@@ -2,8 +2,10 @@
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use integrations::JsonApi;
+use raft_over_mqtt::__private::{Watchdog, new_watchdog, watchdog_of};
 use raft_over_mqtt::kv::{Kv, Watch};
 use raft_over_mqtt::messaging::{Messaging, Subscription};
 use raft_over_mqtt::{Cluster, Error, Leadership};
@@ -26,9 +28,24 @@ pub(crate) struct Access {
     closing: Closing,
     silence: Silence,
     stall: Stall,
+    /// Watches the work under its locks and elections.
+    watchdog: Watchdog,
 }
 
 impl Access {
+    pub(crate) fn watchdog(&self) -> (Watchdog, Stall) {
+        (self.watchdog.clone(), self.stall.clone())
+    }
+
+    /// Returns the watchdogs of all its work.
+    pub(crate) fn watchdogs(&self) -> impl Iterator<Item = Watchdog> + use<> {
+        let of_lead = match self.api.cluster() {
+            Cluster::Node(node) => Some(watchdog_of(node)),
+            _ => None,
+        };
+        of_lead.into_iter().chain([self.watchdog.clone()])
+    }
+
     pub(crate) fn is_client(&self) -> bool {
         matches!(self.api.cluster(), Cluster::Client(_))
     }
@@ -67,8 +84,15 @@ pub(crate) enum Handle {
 }
 
 impl Handle {
-    pub(crate) fn cluster(cluster: impl Into<Cluster>, node: Option<Node>, stall: Stall) -> Handle {
+    pub(crate) fn cluster(
+        cluster: impl Into<Cluster>,
+        node: Option<Node>,
+        stall: Stall,
+        stall_timeout: Option<Duration>,
+    ) -> Handle {
+        let cluster: Cluster = cluster.into();
         let access = Access {
+            watchdog: new_watchdog(&cluster.kv().with_stall_timeout(stall_timeout)),
             api: Arc::new(JsonApi::new(cluster)),
             closing: Closing::default(),
             silence: Silence::default(),
@@ -81,7 +105,7 @@ impl Handle {
         match self {
             Handle::Cluster(access, _) => {
                 let cluster = access.api.cluster().clone();
-                access.closing.give_up(cluster.kv()).await;
+                access.closing.give_up(cluster.kv(), &access.watchdog).await;
                 match cluster.close().await {
                     Ok(()) | Err(Error::Ended(_)) => {}
                     Err(error) => return Err(error.into()),
@@ -152,16 +176,19 @@ impl Handles {
         Ok(out.and_then(Result::ok).ok_or_else(ended)?.kv())
     }
 
-    /// Calls `get` with the leadership of this number, unless that has been released.
+    /// Calls `get` with the leadership of this claim or consumer, unless that has been released.
     pub(crate) fn of_leadership<T>(
         &self,
         number: u64,
         get: fn(&Leadership) -> T,
     ) -> Result<T, Failure> {
-        let Some(Handle::Claim(claim)) = self.get(number) else {
-            return Err(ended());
+        let found = match self.get(number) {
+            Some(Handle::Claim(claim)) => {
+                lock(&claim).as_ref().and_then(|it| it.of_leadership(get))
+            }
+            Some(Handle::Consumer(consumer)) => consumer.leadership().map(|it| get(&it)),
+            _ => None,
         };
-        let found = lock(&claim).as_ref().and_then(|it| it.of_leadership(get));
         found.ok_or_else(ended)
     }
 

@@ -36,6 +36,7 @@ mod session;
 pub mod signals;
 mod silence;
 mod stall;
+mod ties;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

@@ -4,15 +4,15 @@
 //! The program keeps one `Receive` request pending meanwhile, and so learns if the handler was cancelled.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use futures_util::FutureExt;
 use raft_over_mqtt::__private::{
-    FINISH_TIMEOUT, Running, fail_consumer, handler_runs, never_blocks, pause_timeout, warn,
+    FINISH_TIMEOUT, Running, fail_consumer, leadership_of, never_blocks, pause_timeout, warn,
 };
 use raft_over_mqtt::messaging::{Message, MessagingError, Output, Subscription};
-use raft_over_mqtt::{Error, RaftNode};
+use raft_over_mqtt::{Error, Leadership, RaftNode};
 use tokio::sync::{Mutex as AsyncMutex, Notify, mpsc, oneshot, watch};
 use tokio::time::timeout;
 
@@ -64,8 +64,10 @@ pub(crate) struct Consumer {
     stop: watch::Sender<()>,
     /// Whether the program has taken a delivery, and has not reported on it.
     is_busy: watch::Sender<bool>,
-    /// Lets the node report a handler that outlasts its lease.
+    /// Makes a hand-over wait for the handler.
     running: Mutex<Option<Running>>,
+    /// The leadership of the latest delivery.
+    leadership: Mutex<Weak<Leadership>>,
 }
 
 /// The message that the program is handling.
@@ -123,6 +125,7 @@ impl Consumer {
             stop,
             is_busy,
             running: Mutex::default(),
+            leadership: Mutex::default(),
         };
         tokio::spawn(async move {
             tokio::select! {
@@ -160,8 +163,14 @@ impl Consumer {
             return false;
         };
         current.pause = None;
-        *lock(&self.running) = handler_runs(&current.out);
+        let leadership = leadership_of(&current.out);
+        *lock(&self.running) = leadership.as_deref().map(Leadership::running);
+        *lock(&self.leadership) = leadership.as_ref().map_or_default(Arc::downgrade);
         true
+    }
+
+    pub(crate) fn leadership(&self) -> Option<Arc<Leadership>> {
+        lock(&self.leadership).upgrade()
     }
 
     pub(crate) fn output(&self, delivery: u64) -> Result<Output, Error> {
@@ -204,6 +213,7 @@ impl Consumer {
     ///
     /// That is so when the task ends, or makes another delivery, which the exiting program no longer takes.
     pub(crate) async fn finish(&self) {
+        *lock(&self.running) = None;
         let mut events = self.events.lock().await;
         while lock(&self.current).is_none() && events.recv().await.is_some() {}
         self.end().await;

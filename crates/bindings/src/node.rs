@@ -172,13 +172,7 @@ async fn tell_changes(raft: RaftNode, name: String, events: mpsc::Sender<Event>,
     let _ = events.send(Event::Ended { code, message }).await;
 }
 
-/// How long the library itself may take to stop acting as the leader.
-const SOON: Duration = Duration::from_millis(300);
-
-/// How long a program that does not hang has to stop what it does as the leader.
-pub(crate) const RELINQUISH: Duration = Duration::from_secs(10);
-
-/// Gives up the lead of a program that hangs: its work stands still, and another could do it.
+/// Ranks the node last while its program hangs. A hand-over still waits for work that is running.
 struct LeadGuard {
     raft: RaftNode,
     stall: Stall,
@@ -190,18 +184,10 @@ impl LeadGuard {
         loop {
             self.stall.begun().await;
             let _ = self.events.try_send(Event::Stalled { stalled: true });
-            self.step_aside().await;
+            self.raft.set_unresponsive(true);
+            self.stall.ended().await;
+            self.raft.set_unresponsive(false);
             let _ = self.events.try_send(Event::Stalled { stalled: false });
         }
-    }
-
-    /// Steps down until the program gives a sign of life.
-    async fn step_aside(&self) {
-        // The program cannot release its claims now, so the transfer waits only for the library's own.
-        let _ = self.raft.set_relinquish_timeout(SOON).await;
-        self.raft.set_unresponsive(true);
-        self.stall.ended().await;
-        let _ = self.raft.set_relinquish_timeout(RELINQUISH).await;
-        self.raft.set_unresponsive(false);
     }
 }

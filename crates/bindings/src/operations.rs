@@ -63,6 +63,7 @@ async fn perform(
         timeout,
         fence,
         operation,
+        ..
     }: Request,
     number: u64,
     handles: &Handles,
@@ -86,7 +87,12 @@ async fn perform(
                 handle: number,
                 data_dir: node.data_dir.to_string_lossy().into_owned(),
             };
-            let handle = Handle::cluster(node.raft.clone(), Some(node), stall);
+            let handle = Handle::cluster(
+                node.raft.clone(),
+                Some(node),
+                stall,
+                options.stall_timeout(),
+            );
             return Ok((started, Some(handle)));
         }
         Operation::Connect { options } => {
@@ -97,7 +103,12 @@ async fn perform(
                 .messaging()
                 .set_stderr_warnings(options.stderr_warnings != Some(false));
             let stall = Stall::watch(heart, options.stall_timeout());
-            return made(Handle::cluster(client, None, stall));
+            return made(Handle::cluster(
+                client,
+                None,
+                stall,
+                options.stall_timeout(),
+            ));
         }
         Operation::RemoveAbandoned { folder } => {
             let _ = tokio::task::spawn_blocking(move || {
@@ -240,6 +251,7 @@ async fn perform(
             )
             .failing_at_first();
             let notice = handles.notice(on)?;
+            let watchdog = handles.access(on)?.watchdog();
             let taking = async move {
                 loop {
                     match wait {
@@ -254,7 +266,7 @@ async fn perform(
             };
             return Ok(match notice.unless_given(taking).await? {
                 Some(held) => claimed(
-                    Claim::on_place(held.into(), None, notice, pending()),
+                    Claim::on_place(held.into(), None, notice, watchdog, pending()),
                     number,
                 ),
                 None => (Answer::Nothing, None),
@@ -292,7 +304,10 @@ async fn perform(
                 Ok((stand(contender, &stall, client).await?, turn))
             };
             let (held, turn) = notice.unless_given(standing).await?;
-            return Ok(claimed(Claim::on_place(held, turn, notice, hung), number));
+            return Ok(claimed(
+                Claim::on_place(held, turn, notice, access.watchdog(), hung),
+                number,
+            ));
         }
         Operation::Candidate(options) => return made(Handle::Candidate(Entrant::new(options)?)),
         Operation::SetUnfit { why } => {

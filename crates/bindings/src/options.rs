@@ -126,7 +126,9 @@ macro_rules! derive_options {
             /// For programs of node-raft-over-mqtt 1.2.1: [`NodeBuilder::common_name`].
             common_name: Option<String>,
             requests: Option<SwitchOr<Vec<String>>>,
-            /// How long the program may hang before it gives up the lead and its elections; false: for ever.
+            /// What a node without a cluster name announces as its program.
+            program: Option<String>,
+            /// How long the program may hang; false: for ever.
             stall_timeout: Option<SwitchOr<Millis>>,
             /// Whether to pass on the node's log lines; by default they are.
             pub(crate) log: Option<bool>,
@@ -287,6 +289,7 @@ impl Options {
         if let Some(name) = &self.common_name {
             node = node.common_name(name);
         }
+        node = node.program(self.program.as_deref());
         if let Some(count) = self.replicas {
             node = node.replicas(count);
         }

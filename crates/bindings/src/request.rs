@@ -17,11 +17,21 @@ pub struct Request {
     pub(crate) on: u64,
     pub(crate) timeout: Option<Millis>,
     pub(crate) fence: Option<Fence>,
+    pub(crate) work: Option<Work>,
     #[serde(flatten)]
     pub(crate) operation: Operation,
 }
 
-/// The leadership on whose behalf a request writes: the handle of its claim, or of a consumer with a `delivery`.
+/// Says that a request comes from work under a claim of the same node or client.
+#[derive(Clone, Debug, Deserialize)]
+pub(crate) struct Work {
+    /// The handles of its claims and consumers, until the work has learned that it must stop.
+    #[serde(default)]
+    pub(crate) ties: Vec<u64>,
+}
+
+/// The leadership on whose behalf a request writes: the handle of its claim or of a consumer. With a `delivery` the write is a
+/// part of that.
 #[derive(Clone, Copy, Debug, Deserialize)]
 pub(crate) struct Fence {
     pub(crate) on: u64,
@@ -142,7 +152,7 @@ pub(crate) enum Operation {
     },
     /// Lets a node continue without those that it waits for.
     TakeOver,
-    /// Promises that a claim will be released. A candidate that has to give way then keeps it until that release.
+    /// Declares that work runs under a claim, and ends with its release.
     WillRelease,
     /// Tells the work under a claim to stop, because the program is ending.
     Interrupt,

@@ -2,6 +2,14 @@
 
 #![allow(missing_docs, reason = "signals.rs documents these functions")]
 
+pub(crate) struct Working;
+
+impl Working {
+    pub(crate) fn new() -> Working {
+        Working
+    }
+}
+
 pub fn guard(_signal: i32) -> std::io::Result<()> {
     Ok(())
 }
@@ -9,7 +17,5 @@ pub fn guard(_signal: i32) -> std::io::Result<()> {
 pub fn handled(_signal: i32) {}
 
 pub fn set_owned(_signal: i32, _is_owned: bool) {}
-
-pub fn deferred() {}
 
 pub fn forked() {}

@@ -61,7 +61,6 @@ node/handle.rs        delete              delete
 node/handle.rs        compare_and_swap    cas
 node/handle.rs        get                 get
 node/handle.rs        get_stale           getStale
-node/handle.rs        set_relinquish_timeout - a program that hangs gives up the lead at once, any other has the time
 node/handle.rs        metrics             - for operators: the HTTP server of `mqraft` has them
 node/handle.rs        cluster_facts       health
 node/handle.rs        election_timeout    electionTimeout
@@ -91,6 +90,7 @@ lead.rs               try_lead            tryLead
 lead.rs               lead                - tryLead returns a value too
 lead.rs               step_down           stepDown
 kv/handle.rs          with_timeout        timeout
+kv/handle.rs          with_stall_timeout  stallTimeout
 kv/handle.rs          timeout             timeout
 kv/handle.rs          propose             - put, delete, cas and txn say the same
 kv/handle.rs          put                 put

@@ -26,14 +26,14 @@ pub use crate::files::abandoned::remove_abandoned;
 pub use crate::files::archive::{check_snapshot_path, is_unused_data_dir, replace_file};
 pub use crate::files::dir_names::dir_named;
 pub use crate::kv::command::TaskEnds;
+pub use crate::kv::handle::STALL_TIMEOUT;
 pub use crate::log::history::LogLine;
 pub use crate::log::outage::{LASTING, Outage};
 pub use crate::log::stderr::WarningLimit;
 pub use crate::log::{Log, refused};
-pub use crate::node::builder::STALL_TIMEOUT;
 pub use crate::node::ending::Ending;
 pub use crate::node::extension::{Broker, Extension, ExtensionSettings, NodeContext, Step};
-pub use crate::node::leadership::{FINISH_TIMEOUT, Running};
+pub use crate::node::leadership::FINISH_TIMEOUT;
 pub use crate::node::worker::Worker;
 pub use crate::runtime::system_state::is_stopping as is_system_stopping;
 #[cfg(all(unix, feature = "sync-dir"))]
@@ -41,6 +41,10 @@ pub use crate::service::files::{Pause, PlannedChoice, Program, mark_added, size_
 #[cfg(feature = "services")]
 pub use crate::service::resources::ServiceResources;
 pub use crate::terms::{Language, in_own_terms};
+pub use crate::watchdog::{
+    Running, STUCK_EXIT_CODE, Waiting, Watchdog, Watched, on_process_ending,
+};
+pub use replica::WorkState;
 
 /// The node's clocks, which follow virtual time in tests.
 pub mod clock {
@@ -79,10 +83,20 @@ pub fn pause_timeout(out: &crate::consumer::Output) -> impl Send + use<> {
     out.pause_timeout()
 }
 
-/// Declares that a package's handler is running, until the result is dropped.
+/// Returns the leadership under which a package's handler runs.
 #[cfg(feature = "consumers")]
-pub fn handler_runs(out: &crate::consumer::Output) -> Option<Running> {
-    Some(out.leadership()?.running())
+pub fn leadership_of(out: &crate::consumer::Output) -> Option<std::sync::Arc<crate::Leadership>> {
+    out.leadership()
+}
+
+/// Returns the watchdog of the work that this node runs as the leader.
+pub fn watchdog_of(node: &crate::RaftNode) -> Watchdog {
+    node.shared().watchdog.clone()
+}
+
+/// Returns a new watchdog, for the work under a package's locks and elections.
+pub fn new_watchdog(kv: &crate::kv::Kv) -> Watchdog {
+    kv.watchdog()
 }
 
 /// Returns whether a data directory holds a formed cluster. This blocks.

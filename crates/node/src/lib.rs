@@ -15,6 +15,7 @@
 //! #[tokio::main]
 //! async fn main() -> raft_over_mqtt::Result<()> {
 //!     let node = RaftNode::elect("mqtt://127.0.0.1", "gw-1")?
+//!         .cluster("poller") // one name for each program
 //!         .metric(10.0) // optional: the lowest metric leads
 //!         .start()
 //!         .await?;
@@ -132,6 +133,7 @@ mod sys;
 mod tenure;
 mod terms;
 mod timeout;
+mod watchdog;
 
 pub use brokers::connection::Mqtt;
 #[doc(no_inline)]

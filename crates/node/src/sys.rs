@@ -130,3 +130,15 @@ mod windows {
         Err(io::ErrorKind::Unsupported.into())
     }
 }
+
+/// Ends the process without running any handler, since those may wait for the threads that hang.
+pub(crate) fn exit_at_once(code: i32) -> ! {
+    #[allow(
+        unsafe_code,
+        reason = "the standard library's `exit` runs the handlers of `atexit`"
+    )]
+    unsafe extern "C" {
+        safe fn _exit(code: std::ffi::c_int) -> !;
+    }
+    _exit(code)
+}

@@ -43,15 +43,10 @@ fn another_leads(nodes: &[RaftNode]) -> bool {
 }
 
 #[test]
-fn a_callback_ends_blocking_work_and_work_without_one_is_reported() {
+fn a_callback_ends_blocking_work_and_work_without_one_is_waited_for() {
     for has_callback in [true, false] {
         let cluster = three(|node| node.stall_timeout(Duration::from_secs(3600)));
         let [a, b, _] = &cluster.nodes;
-        let is_ok = || a.health().expect("it runs").is_node_ok;
-        let is_reported = || {
-            let lines = a.as_async().log_lines(0);
-            (lines.iter()).any(|it| it.level == "error" && it.message.contains("still runs"))
-        };
         let ((stop, stopped), (reports, steps)) = (mpsc::channel(), mpsc::channel());
         let (node, callback) = (a.clone(), stop.clone());
         let work = thread::spawn(move || {
@@ -69,18 +64,13 @@ fn a_callback_ends_blocking_work_and_work_without_one_is_reported() {
         assert_eq!(steps.recv_timeout(SOON), Ok("began"));
         b.is_leader();
         a.step_down(Duration::from_secs(3600)).expect("it runs");
-        assert!(another_leads(&cluster.nodes));
         if !has_callback {
-            assert!(wait_for(SOON, is_reported) && !is_ok());
-            assert!(wait_for(SOON, || {
-                let problems = b.health().expect("it runs").verdict.problems;
-                problems.iter().any(|it| it.summary.contains("still runs"))
-            }));
+            assert!(wait_for(SOON, || !a.is_leader()));
+            assert!(!wait_for(Duration::from_secs(3), || b.is_leader()));
             stop.send(()).expect("it waits");
         }
-        assert_eq!(steps.recv_timeout(SOON), Ok("ended"));
-        assert!(wait_for(SOON, is_ok));
-        assert_eq!(is_reported(), !has_callback);
+        assert!(another_leads(&cluster.nodes));
+        assert_eq!(steps.try_recv(), Ok("ended"));
         a.shutdown().expect("it stops");
         work.join().expect("no panic").expect("no error");
     }
@@ -167,17 +157,21 @@ fn work_that_panics_gives_up_the_lead() {
 }
 
 #[test]
-fn work_that_hangs_gives_up_the_lead_but_work_that_sleeps_does_not() {
+fn work_that_hangs_gives_up_the_lead_when_it_returns_but_work_that_sleeps_does_not() {
     let _turn = testkit::Turn::timed();
     let [stall, longer] = sized([2_000, 3_000], [500, 1_500]).map(Duration::from_millis);
     let cluster = three(|node| steady(node).stall_timeout(stall));
     let [a, ..] = &cluster.nodes;
     let ended = a.lead(|leadership| {
         assert!(leadership.sleep(longer), "sleeping is not a stall");
-        assert!(another_leads(&cluster.nodes), "this wait is one");
+        assert!(wait_for(SOON, || !a.is_leader()), "this wait is one");
+        assert!(wait_for(SOON, || !a.health().expect("it runs").is_node_ok));
+        let others = || cluster.nodes[1..].iter().any(RaftNode::is_leader);
+        assert!(!wait_for(longer, others));
         a.shutdown().expect("it stops");
     });
     assert!(matches!(ended, Err(Error::Closed)), "{ended:?}");
+    assert!(another_leads(&cluster.nodes));
 }
 
 #[test]

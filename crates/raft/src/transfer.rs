@@ -160,12 +160,18 @@ impl Raft {
         let again = (2 * self.rank_delay()).max(self.options.min_probe);
         let stale_after = self.election_timeout() * 3 / 4;
         let last = self.log.last().index;
+        let has_lost_target = matches!(&self.state, State::Leader(leadership)
+            if leadership.transfer.as_ref().is_some_and(|it| !self.is_heard(leadership, it.to)));
         let State::Leader(leadership) = &mut self.state else {
             return;
         };
         let Some(mut transfer) = leadership.transfer.take() else {
             return;
         };
+        // The owner may take long to stop, and the voters cannot change meanwhile.
+        if has_lost_target && transfer.waits_for_work_until() > Some(now) {
+            return self.end_transfer(transfer.to, None);
+        }
         if let Stage::Relinquishing { until } = transfer.stage
             && now >= until
         {

@@ -44,6 +44,7 @@ mod lease_policy;
 mod missing_writes;
 mod mode;
 mod old_releases;
+mod other_program;
 mod pair;
 mod presence;
 mod replica;
@@ -134,7 +135,8 @@ pub use service_records::ServiceRecords;
 pub use trouble::{Trouble, Undecided};
 pub use utc::utc;
 pub use work::{
-    Availability, ConsumerProgress, Step, WorkEnd, WorkHistory, WorkRecord, WorkSummary,
+    Availability, ConsumerProgress, HANG_GRACE, Overrun, OverrunTimer, Step, WorkEnd, WorkHistory,
+    WorkRecord, WorkState, WorkSummary,
 };
 
 /// Another name for a successful [`Answer`].

@@ -139,6 +139,13 @@ pub enum Trouble {
         /// The configured number.
         replicas: u8,
     },
+    /// The same without `replicas`, for nodes that use several broker processes.
+    TooFewAcrossBrokers {
+        /// How many answer, this node included.
+        heard: usize,
+        /// How many are online.
+        nodes: u8,
+    },
     /// More processes run than the program has promised.
     TooManyReplicas {
         /// How many run.
@@ -371,8 +378,8 @@ pub enum Trouble {
     WorkPartlyFailed,
     /// This node has the best metric, and lacks work. It is only logged, so that it cannot hold up a rollout.
     PassedOver(Problem),
-    /// The program's work has outlived its lease.
-    WorkOverdue,
+    /// The program's work blocks for longer than its stall timeout.
+    WorkStalled,
     /// A consumer is missing or stuck.
     Consumer(Problem),
     /// The disk finishes no write.
@@ -517,6 +524,14 @@ impl Trouble {
                     crate::backing::majority(*replicas)
                 ),
                 "start the others, or check their connections and the links between the broker's nodes. Releases without the option `replicas` do not count",
+            ),
+            Trouble::TooFewAcrossBrokers { heard, nodes } => Problem::new(
+                format!(
+                    "this node reaches {heard} of {nodes} nodes, counting itself, and on several broker processes a leader needs most of them"
+                ),
+                format!(
+                    "check the bridge, or the links within the broker's cluster. If the other machines are off, {TAKE_OVER} goes on without them"
+                ),
             ),
             Trouble::TooManyReplicas { running, replicas } => Problem::new(
                 format!(
@@ -796,9 +811,9 @@ impl Trouble {
                 "a part of its work has failed, so it leads only if no other node can do more",
                 "Look for the cause in the program's log, and start that work again",
             ),
-            Trouble::WorkOverdue => Problem::new(
-                "its work still runs although it has lost the lead, and may overlap with the next leader's",
-                "Restart the program, and make its work return when it is told to stop: docs/porting.md",
+            Trouble::WorkStalled => Problem::new(
+                "its program has been blocked for longer than the stall timeout, and hands over the lead only once its work has returned",
+                "Wait, or restart the program. If such steps are normal, raise the stall timeout",
             ),
             Trouble::HungDisk => Problem::new(
                 "the disk with the data directory has not finished a write for 10 s: this node confirms nothing meanwhile, so its vote is missing",

@@ -66,7 +66,7 @@ def check(mutants: list[Mutant]) -> bool:
 def check_judges(mutants: list[Mutant]) -> bool:
     """Returns whether each judge of the scenarios has a mutant."""
     source = (ROOT / SCENARIOS / "src/judges.rs").read_text()
-    judges = {it.replace("_", "-") for it in re.findall(r"^    court\.(\w+)\(\);$", source, re.M)}
+    judges = {it.replace("_", "-") for it in re.findall(r"^ +court\.(\w+)\(\);$", source, re.M)}
     unmatched = judges ^ {mutant.judge for mutant in mutants if mutant.judge}
     for judge in sorted(unmatched):
         print(f"the judge {judge} {'has no mutant' if judge in judges else 'does not exist'}")

@@ -331,6 +331,7 @@ impl World {
             StopReason::Twin(_) if self.is_copy(host) => {}
             // No other two disks have one key.
             StopReason::Snapshot(_)
+            | StopReason::OtherProgram { .. }
             | StopReason::Twin(_)
             | StopReason::Witness
             | StopReason::NoWitness => {
@@ -962,7 +963,7 @@ fn client_input(input: Input) -> ClientInput {
         | Input::Poll
         | Input::TakeOver
         | Input::SetTags(_)
-        | Input::SetRelinquishTimeout(_)
+        | Input::SeveralBrokers
         | Input::SystemStopping
         | Input::Forbidden(..)
         | Input::Persisted(_)

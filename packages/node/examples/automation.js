@@ -20,7 +20,7 @@ async function handle({ topic, payload, retained }, out) {
 
 async function main() {
   const [broker, name] = process.argv.slice(2);
-  const node = await RaftNode.elect(broker, name);
+  const node = await RaftNode.elect(broker, name, { cluster: 'automation' });
   await node.consume('lights', ['home/mode', 'home/+/motion'], handle, {
     // A new leader learns the mode before it gets the motion that it has missed.
     retained: true,

@@ -27,6 +27,20 @@ function checkData(value, name, depth = 0) {
   } else if (!DATA.has(tag) || Number.isNaN(value)) throw wrong(`\`${name}\` cannot be ${kindOf(value)}`);
 }
 
+/**
+ * Copies the bytes in a request, since the program may reuse a Buffer as soon as its call has returned.
+ * @type {<T>(value: T, depth?: number) => T}
+ */
+function withOwnBytes(value, depth = 0) {
+  if (typeof value !== 'object' || depth > 16) return value;
+  const tag = tagOf(value);
+  if (tag === 'Uint8Array') return Buffer.from(value);
+  if (tag === 'ArrayBuffer') return value.slice(0);
+  if (tag === 'Array') return value.map((it) => withOwnBytes(it, depth + 1));
+  if (tag !== 'Object') return value;
+  return Object.fromEntries(Object.entries(value).map(([name, it]) => [name, withOwnBytes(it, depth + 1)]));
+}
+
 const DATA = new Set(['String', 'Number', 'BigInt', 'Boolean', 'Null', 'Undefined', 'Uint8Array', 'ArrayBuffer']);
 
 /**
@@ -149,4 +163,5 @@ module.exports = {
   kindOf,
   known,
   optionsOf,
+  withOwnBytes,
 };

@@ -44,6 +44,7 @@ function native() {
 /** @param {number} code From 128 on it stands for a signal, which is no failure of the program. */
 function onExit(code) {
   if (code !== 0 && code < 128) for (const holder of [...claims, ...living]) holder._crashed?.();
+  for (const claim of [...claims]) claim._end('the program ends');
   engine.shutDown();
 }
 

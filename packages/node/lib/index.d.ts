@@ -62,8 +62,11 @@ export interface ClusterOptions extends BrokerOptions {
    */
   failover?: number;
   /**
-   * How long the event loop may hang: 8,000 by default, or `false` for no limit. The process then gives up the lead and
-   * each election in which another candidate waits. It keeps its locks, and stands again when it wakes.
+   * How long the event loop may hang: 8,000 by default. The process then gives up the lead, and each election in which
+   * another candidate waits, once its work has returned. It keeps its locks, and stands again when it wakes.
+   *
+   * Work that cannot be stopped ends the process with exit code 70: a minute beyond this time if a successor waits, or
+   * this long after its lease has ended. With `false` or 0 the work may take any time.
    *
    * After a hang, an overdue callback can run before the `abort` event, so check `signal.aborted` or `isHeld` before
    * each step.
@@ -106,7 +109,7 @@ export interface NodeOptions extends ClusterOptions {
    * half that many, and a process must end before its replacement starts.
    */
   replicas?: number;
-  /** Declares that the broker is a single process, so that `elect` does not warn that it trusts it. */
+  /** Declares that the broker is a single process, so that `elect` does not check that. */
   singleBroker?: boolean;
   /** Declares to `elect` that the data directories of all nodes end with their processes, as in a container. */
   ephemeral?: boolean;
@@ -596,15 +599,16 @@ export interface NodeEvents {
  * | take turns at a resource | {@link lock} |
  * | ask whether this node leads right now | {@link isLeader} |
  *
- * Ctrl-C, `SIGTERM`, `SIGHUP` and `process.exit()` first hand over the lead, locks and elections. A signal gives a
- * consumer's running handler up to 10 s to finish, which a second Ctrl-C cuts short. If the event loop hangs, a signal
+ * Ctrl-C, `SIGTERM`, `SIGHUP` and `process.exit()` first hand over the lead, locks and elections. Before that, a
+ * signal aborts the work of {@link tryLead} and {@link whileElected} and waits for it, and gives a consumer's running
+ * handler up to 10 s to finish. A second Ctrl-C cuts that short. If the event loop hangs while no work runs, a signal
  * ends the process after a second, and its leases expire.
  *
  * If you listen for a signal yourself, nodes and clients work until you exit. After Ctrl-C or `SIGTERM`, they no longer
  * keep the process alive.
  *
  * @example
- * const node = await RaftNode.elect('mqtt://localhost', 'gw-1');
+ * const node = await RaftNode.elect('mqtt://localhost', 'gw-1', { cluster: 'meters' });
  * await node.tryLead((signal, token) => pollMeters(signal, token));
  */
 export class RaftNode extends State<NodeEvents> {
@@ -625,9 +629,8 @@ export class RaftNode extends State<NodeEvents> {
    * Gives up its locks and elections, hands the lead over if it has it, and stops. It first sends what was published,
    * unless the broker is away.
    *
-   * A consumer's running handler and the work of {@link tryLead} get 10 s to finish, and the work of
-   * {@link whileElected} gets 2 s. A signal does not wait for the work of `tryLead`, so call this from your own listener if that
-   * work has to clean up.
+   * It waits for the work of {@link tryLead} and {@link whileElected}, unless that work has called it. A consumer's
+   * running handler gets 10 s to finish before its signal is aborted.
    */
   stop(): Promise<void>;
   [Symbol.asyncDispose](): Promise<void>;
@@ -639,12 +642,15 @@ export class RaftNode extends State<NodeEvents> {
 
   /**
    * Runs `work` whenever this node leads, and resolves when the work returns by itself or the node is stopped. Its
-   * signal is aborted when the lead is lost, and a planned hand-over then waits up to 10 s for the work to return.
-   * Write and publish through `leader`, since nothing can cancel a promise. If the work still runs 3 s after its lease
-   * has ended, the node logs an error, and `health()` is not ok until it returns. During an outage, this call waits.
+   * signal is aborted when the lead is lost, and a planned hand-over waits for the work to return. Until then, its
+   * writes and publishes through this node are tied to the lead, like those of `leader`. During an outage, this call
+   * waits.
    *
-   * Call it once your program is ready. Before this call and after its end, the node leaves the lead to nodes that have
-   * work. It competes at once, however, if you call {@link isLeader} or listen for `leader` or `change`.
+   * After work that has succeeded, the node keeps the lead and the signal for any timer that the work has started. If
+   * that listens for the abort or checks the signal, `work` runs again at the next lead.
+   *
+   * Call it once your program is ready. Before this call, the node leaves the lead to nodes that have work. It
+   * competes at once, however, if you call {@link isLeader} or listen for `leader` or `change`.
    *
    * If `work` throws, this rejects and another node takes over. Call it again to become a candidate again, after a
    * back-off that outlasts a restart. An exit with an error code during the work counts as a failure too. An error

@@ -5,6 +5,7 @@ const { Calls } = require('./calls.js');
 const { ask, native } = require('./engine.js');
 const { NotNow, RaftError, describe, isAbort, wrong } = require('./errors.js');
 const { handlerEnded, handlerStarts } = require('./handlers.js');
+const { runAs } = require('./work.js');
 
 /** @typedef {import('./index.js').Message} Message */
 /** @typedef {(messages: Message[], out: import('./index.js').Output) => unknown} Handler */
@@ -143,6 +144,12 @@ async function handle(node, on, { delivery, token, messages }, handler, next) {
       ),
     (error) => running?.abort(error),
   );
+  /** @type {import('./work.js').Work} */
+  const context = { state: node, tie: on, hasReturned: false };
+  const untie = () => {
+    context.tie = undefined;
+  };
+  running.signal.addEventListener('abort', untie);
   const calls = new Calls();
   const publish = async (topic, payload, options) => {
     const { signal, ...given } = known(options, PUBLISH_OPTIONS);
@@ -150,7 +157,7 @@ async function handle(node, on, { delivery, token, messages }, handler, next) {
   };
   const reply = async (...args) => publish(...replyTo(...args));
   try {
-    await handler(messages, {
+    const out = {
       publish: (...args) => calls.track(publish(...args)),
       reply: (...args) => calls.track(reply(...args)),
       get kv() {
@@ -158,12 +165,15 @@ async function handle(node, on, { delivery, token, messages }, handler, next) {
       },
       token,
       signal: running.signal,
-    });
+    };
+    await runAs(context, () => handler(messages, out));
     await calls.finish();
   } catch (error) {
     return { error, cancelled: isAbort(error, running.signal) };
   } finally {
     running = undefined;
+    context.hasReturned = true;
+    untie();
   }
 }
 

@@ -12,6 +12,7 @@ const { ask, begin, end, keepAlive, native, start, tell } = require('./engine.js
 const { RaftError, wrong } = require('./errors.js');
 const { CONSUME_OPTIONS, PUBLISH_OPTIONS, consume } = require('./messaging.js');
 const { MQTTClient } = require('./mqtt-client.js');
+const { programName } = require('./program.js');
 const { Claim, State, whileHeld } = require('./state.js');
 
 /** The fields of each native event that its listeners get. */
@@ -95,7 +96,7 @@ class RaftNode extends State {
 
   async #start() {
     const { stallTimeout = true, ...options } = clusterOptions(this._settings());
-    const { handle } = await start({ op: 'start', options: { ...options, stallTimeout } });
+    const { handle } = await start({ op: 'start', options: { program: programName(), ...options, stallTimeout } });
     this._printsWarnings = options.stderrWarnings !== false;
     this.#handle = handle;
     this.#failure = undefined;
@@ -196,7 +197,7 @@ class RaftNode extends State {
   async #stop() {
     await this.#starting?.catch(() => {});
     if (this.#handle === undefined) return;
-    await ask({ op: 'stop', on: this.#handle });
+    await ask({ op: 'stop', on: this.#handle, work: this._stoppingWork() });
     await this.#ended;
   }
 
@@ -255,7 +256,7 @@ class RaftNode extends State {
     return Object.assign(new Claim(lead), { kv: { ...this._fenced(fence), publish }, publish });
   }
 
-  /** Runs `work(signal, token, leader)` whenever this node leads. Another node takes over however this call ends. */
+  /** Runs `work(signal, token, leader)` whenever this node leads. The node keeps the lead if that succeeds, and else gives way. */
   async tryLead(work, options) {
     checkWork(work);
     const given = known(options, []);
@@ -282,7 +283,7 @@ class RaftNode extends State {
       return lead;
     };
     try {
-      const result = await whileHeld(this, claim, work, given.signal);
+      const result = await whileHeld(this, claim, work, given.signal, () => this.#leadAgain(work, given));
       if (worker.handle) await ask({ op: 'release', on: worker.handle });
       return result;
     } catch (error) {
@@ -291,6 +292,15 @@ class RaftNode extends State {
       throw error;
     } finally {
       close();
+    }
+  }
+
+  /** Stands by again for work that has returned, and whose timers have since stopped. Its failure is an unhandled rejection. */
+  async #leadAgain(work, options) {
+    try {
+      await this.tryLead(work, options);
+    } catch (error) {
+      if (this.#handle !== undefined && !this.#stopping && !options.signal?.aborted) throw error;
     }
   }
 
@@ -393,7 +403,8 @@ class RaftClient extends State {
     this.#closed.abort();
     // Earlier calls are one `await` away from the native part, and must get there first.
     await undefined;
-    if (handle !== undefined) await ask({ op: 'stop', on: handle }).finally(() => end(this));
+    if (handle !== undefined)
+      await ask({ op: 'stop', on: handle, work: this._stoppingWork() }).finally(() => end(this));
   }
 
   async [Symbol.asyncDispose]() {

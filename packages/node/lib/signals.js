@@ -1,6 +1,7 @@
 // Signals belong to the program. One that it does not listen for ends it as it would without this package, after the
-// lead was handed over; also if its event loop hangs, which the native part sees to.
+// work has stopped and the lead was handed over; also if its event loop hangs, which the native part sees to.
 
+const { EventEmitter } = require('node:events');
 const { constants } = require('node:os');
 const { isMainThread } = require('node:worker_threads');
 const { afterHandlers } = require('./handlers.js');
@@ -16,8 +17,38 @@ const onlookers = () =>
 /** How many copies of this package listen for signals: a program and its libraries may each have one. */
 const copies = Symbol.for('raft-over-mqtt listeners');
 
+/** @type {(signal: NodeJS.Signals) => number} How many listeners are not of this package. */
+const others = (signal) => EventEmitter.prototype.listenerCount.call(process, signal) - globalThis[copies];
+
 /** @type {(signal: NodeJS.Signals) => boolean} */
-const isOwned = (signal) => process.listenerCount(signal) > globalThis[copies] + onlookers();
+const isOwned = (signal) => others(signal) > onlookers();
+
+/**
+ * Calls `end` if each of the other listeners looks for further listeners while it handles this signal. Such a library ends the
+ * process only if it is the last one, so it has left that to this package.
+ * @type {(signal: NodeJS.Signals, end: () => void) => void}
+ */
+function ifAllDefer(signal, end) {
+  let missing = others(signal);
+  // Node.js itself counts the listeners after each removal.
+  const onRemoval = (event) => {
+    if (event === signal) missing++;
+  };
+  process.on('removeListener', onRemoval);
+  const methods = ['listenerCount', 'listeners'];
+  for (const name of methods) {
+    const method = process[name];
+    process[name] = (event, ...rest) => {
+      if (event === signal) missing--;
+      return method.call(process, event, ...rest);
+    };
+  }
+  process.nextTick(() => {
+    for (const name of methods) delete process[name];
+    process.off('removeListener', onRemoval);
+    if (missing <= 0) end();
+  });
+}
 
 let isListening = false;
 
@@ -30,12 +61,14 @@ function onSignals({ endNow, endWhenDone }) {
   isListening = true;
   const native = load();
   const onSignal = (signal) => {
-    if (isOwned(signal)) {
-      native.signalHandled(constants.signals[signal]);
-      // To many programs SIGHUP says to read their settings again.
-      return signal === 'SIGHUP' ? undefined : endWhenDone();
-    }
-    // The native guard stays armed meanwhile, in case a handler blocks the event loop.
+    // The native guard stays armed meanwhile, in case the work blocks the event loop.
+    if (!isOwned(signal)) return stopWorkAndEnd(signal);
+    native.signalHandled(constants.signals[signal]);
+    ifAllDefer(signal, () => stopWorkAndEnd(signal));
+    // To many programs SIGHUP says to read their settings again.
+    if (signal !== 'SIGHUP') endWhenDone();
+  };
+  const stopWorkAndEnd = (signal) => {
     const isFirst = afterHandlers(() => endBy(signal), native.finishTimeout());
     if (!isFirst && signal === 'SIGINT') endBy(signal);
   };

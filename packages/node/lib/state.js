@@ -1,13 +1,15 @@
 // The replicated state, the same from a node and from a client: keys, transactions, watches, locks, elections.
 
-const { EventEmitter } = require('node:events');
+const { EventEmitter, getEventListeners } = require('node:events');
 const { setTimeout: sleep } = require('node:timers/promises');
-const { checkEncoding, checkNoList, checkWork, jsonOf, kindOf, known } = require('./arguments.js');
+const { checkEncoding, checkNoList, checkWork, jsonOf, kindOf, known, withOwnBytes } = require('./arguments.js');
 const { ask, claims, native, tell } = require('./engine.js');
 const { RaftError, describe, isAbort, wrong } = require('./errors.js');
+const { stoppedBySignals } = require('./handlers.js');
 const { PUBLISH_OPTIONS, Subscription, replyTo } = require('./messaging.js');
 const { load } = require('./native.js');
 const { checkBeforeTimers, checkedOnRead } = require('./waking.js');
+const { callingWork, forgive, runAs } = require('./work.js');
 
 /** How far apart claims may be lost that one outage ends, in milliseconds. */
 const APART = 2500;
@@ -54,6 +56,10 @@ class Claim {
     native().crashed(this.#handle);
   }
 
+  get _handle() {
+    return this.#handle;
+  }
+
   /** Aborted when it is lost or released. */
   get signal() {
     return this.#lost.signal;
@@ -64,7 +70,7 @@ class Claim {
     return !this.signal.aborted;
   }
 
-  /** Promises a call of `release()`, which a candidate that has to give way, and the end of its node, then wait for. */
+  /** Declares that work runs under it until `release()` is called. Any hand-over waits for that. */
   _willRelease() {
     native().ask({ op: 'willRelease', on: this.#handle });
   }
@@ -149,7 +155,7 @@ class Watch {
     const { from, current, signal } = known(options, ['from', 'current']);
     this.#signal = signal ? AbortSignal.any([signal, this.#ended.signal]) : this.#ended.signal;
     // Asked for at once. It begins when the leader answers, and what is written before that may be missed.
-    this.#begun = this.#begin(on, { op: 'watch', range, from, current: current ?? false });
+    this.#begun = this.#begin(on, { op: 'watch', range: withOwnBytes(range), from, current: current ?? false });
     this.begun = this.#begun.then(({ revision }) => revision);
     this.begun.catch(() => {});
   }
@@ -215,7 +221,19 @@ class State extends EventEmitter {
   /** Asks it, with the `options` of a call, which may have these `names` and a signal. */
   async _ask(request, options, names = []) {
     const { signal, ...given } = known(options, names);
-    return ask({ ...given, ...request, on: await this._on() }, { signal, warn: (line) => this._warn(line) });
+    const callers = callingWork(this);
+    const tied = callers.filter((it) => it.tie);
+    const work = callers.length > 0 ? { ties: tied.map((it) => it.tie) } : undefined;
+    const own = { ...withOwnBytes({ ...given, ...request }), work };
+    try {
+      return await ask({ ...own, on: await this._on() }, { signal, warn: (line) => this._warn(line) });
+    } catch (error) {
+      if (tied.length > 0 && ['LEASE_ENDED', 'UNKNOWN'].includes(error?.code)) {
+        for (const caller of tied) caller.check?.();
+        if (error.code === 'LEASE_ENDED' || tied.some((it) => !it.tie)) forgive(error);
+      }
+      throw error;
+    }
   }
 
   /**
@@ -229,6 +247,11 @@ class State extends EventEmitter {
       (...args) =>
         track(State.prototype[name].apply(fenced, args));
     return Object.fromEntries(KV_METHODS.map((name) => [name, method(name)]));
+  }
+
+  /** Tells a stop that it comes from running work, which it therefore cannot wait for. */
+  _stoppingWork() {
+    return callingWork(this).some((it) => !it.hasReturned) ? {} : undefined;
   }
 
   /** @param {string} line */
@@ -339,8 +362,9 @@ class State extends EventEmitter {
 
   async candidate(name, machine, options) {
     const { signal, ttl, ...candidacy } = known(options, ['ttl', ...CANDIDACY]);
-    const { handle } = await ask({ op: 'candidate', machine, ...candidacy }, { signal });
-    return new Candidate(this, { op: 'campaign', name, value: machine, ttl, candidate: handle });
+    const value = withOwnBytes(machine);
+    const { handle } = await ask({ op: 'candidate', machine: value, ...candidacy }, { signal });
+    return new Candidate(this, { op: 'campaign', name, value, ttl, candidate: handle });
   }
 
   async elected(name, options) {
@@ -351,12 +375,8 @@ class State extends EventEmitter {
     checkWork(work);
     const { signal, ...given } = known(options, ['ttl', ...CANDIDACY]);
     if (isService(given)) return (await this.candidate(name, value, given)).whileElected(work, { signal });
-    return whileHeld(
-      this,
-      () => this._stand({ op: 'campaign', name, value, ttl: given.ttl }, { signal }),
-      work,
-      signal,
-    );
+    const request = withOwnBytes({ op: 'campaign', name, value, ttl: given.ttl });
+    return whileHeld(this, () => this._stand(request, { signal }), work, signal);
   }
 
   /** Waits for a win that still holds: one may have come and gone while the event loop hung. */
@@ -393,22 +413,66 @@ class State extends EventEmitter {
 }
 
 /**
+ * Keeps a claim whose work has returned, for the timers and tasks that this has left running. Calls `onStopped` if those
+ * notice that `until` is aborted, or the caller has aborted it.
+ * @type {(claim: Claim, until: AbortSignal, onStopped: () => void) => { notice(): void, onAbort(): void }}
+ */
+function keep(claim, until, onStopped) {
+  let [isAborted, isNoticed] = [false, false];
+  const notice = () => {
+    if (!isAborted || isNoticed) return;
+    isNoticed = true;
+    queueMicrotask(onStopped);
+  };
+  return {
+    notice,
+    onAbort() {
+      isAborted = true;
+      if (claim.isHeld || getEventListeners(until, 'abort').length > 0) notice();
+      // The other listeners come first.
+      setImmediate(() => claim.release().catch(() => {}));
+    },
+  };
+}
+
+/**
  * Runs `work(signal, token)` while a claim is held: its signal is aborted when that is lost, and once it has come to
  * its end it begins anew when the claim is held again, until it ends by itself.
+ *
+ * With `onStopped`, the claim and the signal outlast work that has succeeded. See `keep`.
  */
-async function whileHeld(state, claiming, work, signal) {
+async function whileHeld(state, claiming, work, signal, onStopped) {
   for (;;) {
     const claim = await claiming();
-    const until = signal ? checkedOnRead(AbortSignal.any([signal, claim.signal]), () => claim._check()) : claim.signal;
+    const stop = new AbortController();
+    /** @type {import('./work.js').Work} */
+    const context = { state, tie: claim._handle, hasReturned: false, check: () => claim._check() };
+    let kept;
+    const until = checkedOnRead(stop.signal, () => {
+      claim._check();
+      kept?.notice();
+    });
+    const cause = signal ? AbortSignal.any([signal, claim.signal]) : claim.signal;
+    const onAbort = () => {
+      context.tie = undefined;
+      kept?.onAbort();
+      stop.abort(cause.reason);
+    };
+    if (cause.aborted) onAbort();
+    cause.addEventListener('abort', onAbort, { once: true });
     const judge = (error) => {
       const [ending, warning] = load().judgeWork(until.aborted, error);
       if (warning) state._warn(warning);
       return ending;
     };
+    const run = async () => runAs(context, () => work(until, claim.token, ...(claim.kv ? [claim.kv] : [])));
     try {
       if (!claim.isHeld) continue;
-      const done = await work(until, claim.token, ...(claim.kv ? [claim.kv] : []));
-      if (judge() === 'return') return done;
+      const done = await stoppedBySignals(() => claim._end('the program ends'), run);
+      if (judge() === 'return') {
+        kept = onStopped && keep(claim, until, onStopped);
+        return done;
+      }
     } catch (error) {
       if (error?.code === 'LEASE_ENDED') await sleep(APART, undefined, { signal: claim.signal }).catch(() => {});
       const hasFailed = !isAbort(error, until) && judge(describe(error)) === 'fail';
@@ -416,8 +480,10 @@ async function whileHeld(state, claiming, work, signal) {
       // With the claim still held, the caller has cancelled the work.
       if (hasFailed || claim.isHeld) throw error;
     } finally {
+      context.hasReturned = true;
+      if (!kept) context.tie = undefined;
       // What cannot be released now ends with its lease.
-      await claim.release().catch(() => {});
+      if (!kept) await claim.release().catch(() => {});
     }
     signal?.throwIfAborted();
   }

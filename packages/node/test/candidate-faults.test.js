@@ -66,12 +66,13 @@ for (const [kind, voters, priority, look] of [
   ['a service on nodes', ['a', 'b', 'x'], 100, true],
   ['a plain election on clients', ['x'], undefined, false],
 ]) {
-  test(`in ${kind}, a winner that hangs gives way, does no further step and stands again`, async (t) => {
+  test(`in ${kind}, a winner that hangs gives way once it wakes, does no further step and stands again`, async (t) => {
     const { two, queued } = await plant(t, voters, { stallTimeout: 900 });
     const [active, standby] = await two({ priority, ttl: 60_000 });
     const wake = await hang(active, look);
-    await until('the standby works', () => works(standby), 6000);
+    await assert.rejects(until('the standby works', () => works(standby), 5000));
     wake();
+    await until('the standby works', () => works(standby));
     await queued(2);
     standby.child.kill('SIGTERM');
     await until('it works again', () => works(active));

@@ -93,7 +93,7 @@ describe('consumer options', { concurrency: true, timeout: 120_000 }, () => {
 
   test('the automation knows the mode after a kill, and is offline after the last', async (t) => {
     const broker = await mosquitto();
-    const client = await RaftClient.connect({ broker: broker.url, insecure: true });
+    const client = await RaftClient.connect({ broker: broker.url, cluster: 'automation', insecure: true });
     t.after(() => client.close());
     const [status, light] = await Promise.all(
       ['home/lights/status', 'home/hall/light'].map((it) => client.subscribe(it)),

@@ -84,7 +84,9 @@ describe('elect', { concurrency: 4 }, () => {
     t.after(() => Promise.all([a, b, c].map((node) => node.stop())));
     const standby = c.tryLead((signal) => once(signal, 'abort'));
     await until('the only node with work leads', () => c.status().isLeader);
-    assert.equal(await a.tryLead(() => 'done'), 'done');
+    const cancel = new AbortController();
+    assert.equal(await a.tryLead(() => 'done', { signal: cancel.signal }), 'done');
+    cancel.abort();
     await until('it leads again', () => c.status().isLeader);
     await once(b, 'leader', { signal: AbortSignal.timeout(30_000) });
     await c.stop();

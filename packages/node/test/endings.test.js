@@ -71,7 +71,8 @@ async function check(t, [call, state, action, ...expected]) {
   if (action === 'is-cancelled') cancel.abort();
   seen.mayEnd = true;
   await until('the end', () => seen.hasEnded || seen.hasNextMessage, 60_000);
-  if (state !== 'stopping') await assert.rejects(seen.kv.put('door', 'late'), { code: 'LEASE_ENDED' });
+  if (name === 'try_lead-leading-returns') await seen.kv.put('door', 'kept');
+  else if (state !== 'stopping') await assert.rejects(seen.kv.put('door', 'late'), { code: 'LEASE_ENDED' });
   await node.stop();
   assert.deepEqual([await result, `${seen.runs}`, seen.logged ? 'yes' : 'no'], expected);
 }

@@ -11,7 +11,8 @@ after(endAll);
 
 async function site(t, ...names) {
   const broker = await mosquitto();
-  const start = (name, at) => RaftNode.elect(broker.url, name, { metric: 10 + 10 * at, stderrWarnings: false });
+  const start = (name, at) =>
+    RaftNode.elect(broker.url, name, { metric: 10 + 10 * at, stderrWarnings: false, stallTimeout: false });
   const nodes = await Promise.all(names.map(start));
   const client = await RaftClient.connect({ broker: broker.url, insecure: true });
   t.after(() => Promise.all([client.close(), ...nodes.map((node) => node.stop())]));
@@ -78,14 +79,17 @@ describe('messaging', { concurrency: true, timeout: 120_000 }, () => {
 });
 
 test('a message that waited for a blocked event loop is not handled without the lead', async (t) => {
-  const { broker, nodes, subscribed } = await site(t, 'a', 'b');
+  const { broker, nodes, subscribed } = await site(t, 'a');
   const calls = [];
   nodes[0].consume('test', 'in', () => calls.push(nodes[0].isLeader()));
   await subscribed();
   const publish = `const { RaftClient } = require('node-raft-over-mqtt');
     RaftClient.connect({ broker: '${broker.url}', insecure: true }).then(async (client) => {
       await client.publish('in', '1');
-      while ((await client.members()).leader === 'a') await client.transfer('b').catch(() => {});
+      await client.members();
+      // For longer than any lease.
+      process.kill(${broker.pid()}, 'SIGSTOP');
+      setTimeout(() => process.kill(${broker.pid()}, 'SIGCONT'), 6000);
     });`;
   execFileSync(process.execPath, ['-e', publish], { cwd: __dirname, timeout: 60_000 });
   await until('the lead returns', () => calls.length > 0, 60_000);

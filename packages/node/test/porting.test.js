@@ -4,7 +4,7 @@ const assert = require('node:assert/strict');
 const fs = require('node:fs');
 const path = require('node:path');
 const { after, test } = require('node:test');
-const { RaftClient, RaftNode } = require('node-raft-over-mqtt');
+const { RaftClient } = require('node-raft-over-mqtt');
 const { endAll, installed, mosquitto, run, until } = require('./support.js');
 
 after(endAll);
@@ -52,28 +52,6 @@ test('the ported program of the manual stops after a freeze', async (t) => {
     },
     40_000,
   );
-});
-
-test('work that ignores its signal is reported, and cannot publish as the leader', async (t) => {
-  const broker = await mosquitto();
-  const node = await RaftNode.elect(broker.url, 'gw-1');
-  t.after(() => node.stop());
-  const errors = [];
-  node.on('log', (line, level) => level === 'error' && errors.push(line));
-  let late, release;
-  node.tryLead(async (_signal, _token, leader) => {
-    await leader.publish('out', 'first');
-    await broker.stop();
-    late = await leader.publish('out', 'late').catch((error) => error.code);
-    await new Promise((resolve) => {
-      release = resolve;
-    });
-  });
-  await until('the error', () => errors.some((line) => line.includes('still runs')), 40_000);
-  assert.equal(late, 'LEASE_ENDED');
-  assert.equal((await node.health()).nodeOk, false);
-  release();
-  await until('the probe', async () => (await node.health()).nodeOk);
 });
 
 test('an uncaught error publishes the will', async (t) => {

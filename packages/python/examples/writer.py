@@ -34,6 +34,6 @@ def store(messages: list[Message], _out: Output) -> None:
         raise NotNow from error
 
 
-with RaftNode.elect(broker, name) as node:
+with RaftNode.elect(broker, name, cluster="writer") as node:
     # A message that cannot be parsed goes to the dead-letter topic, and the rest of its batch is kept.
     node.consume_batches("writer", "sensors/#", store, batch=500, batch_wait=0.5, dead_letter="dead/writer")

@@ -183,12 +183,6 @@ fn signal_handled(signal: i32) {
     signals::set_owned(signal, true);
 }
 
-/// The package's handler waits for the program's work, so the guard has to wait too.
-#[pyfunction]
-fn signal_deferred() {
-    signals::deferred();
-}
-
 /// This process was forked off: guarded signals end it at once. Returns the parent's sockets, for it to close.
 #[pyfunction]
 fn forked() -> Vec<usize> {
@@ -204,7 +198,6 @@ fn native(module: &Bound<'_, PyModule>) -> PyResult<()> {
     module.add_function(wrap_pyfunction!(judge_work, module)?)?;
     module.add_function(wrap_pyfunction!(guard_signal, module)?)?;
     module.add_function(wrap_pyfunction!(signal_handled, module)?)?;
-    module.add_function(wrap_pyfunction!(signal_deferred, module)?)?;
     module.add_function(wrap_pyfunction!(forked, module)?)?;
     module.add_function(wrap_pyfunction!(generate_key, module)?)
 }

@@ -90,7 +90,7 @@ def check(broker, folder, api, case):
             task.get_loop().call_soon_threadsafe(task.cancel)
         work.may_end.set_result(None)
         until(f"the end of {name}", lambda: task.done() or work.has_next_message, 60)
-        if state != "stopping":
+        if state != "stopping" and case[:3] != ["try_lead", "leading", "returns"]:
             with pytest.raises(LeaseEnded):
                 work.kv.put("door", "late")
     until("the result", task.done)

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 from conftest import until
 from raft_over_mqtt import generate_key
-from raft_over_mqtt.errors import LeaseEnded, OptionError, RaftError
+from raft_over_mqtt.errors import OptionError, RaftError
 from raft_over_mqtt.sync import RaftClient, RaftNode
 
 PAGE = (Path(__file__).parent / "porting.md").read_text()
@@ -96,27 +96,27 @@ def test_a_ported_program_stops_after_a_freeze(heading, own_broker, client, pyth
         return sum(topic in it.lines for it in copies) == 1
 
     until("one copy works", lambda: all(is_alone() for _ in range(20)), 40)
-    assert all(it.poll() is None and "still runs" not in str(it.lines) for it in copies)
+    assert all(it.poll() is None for it in copies)
 
 
-def test_work_that_ignores_its_lead_is_reported_and_cannot_publish(own_broker):
-    lines, release, errors = [], threading.Event(), []
-
-    def work(lead):
-        lead.publish("out", "first")
-        own_broker.stop()
-        try:
-            lead.publish("out", "late")
-        except LeaseEnded as error:
-            errors.append(error)
-        release.wait()
-
-    with RaftNode.elect(own_broker.url, "gw-1", log=lines.append) as node:
-        threading.Thread(target=node.try_lead, args=[work], daemon=True).start()
-        until("the error", lambda: any("still runs" in line for line in lines), 40)
-        assert errors and not node.health().node_ok
-        release.set()
-        until("the probe", lambda: node.health().node_ok)
+def test_work_that_ignores_its_lead_cannot_publish_and_ends_its_process(own_broker, python):
+    text = """
+import os, sys, time
+from raft_over_mqtt import LeaseEnded
+from raft_over_mqtt.sync import RaftNode
+def work(lead):
+    lead.publish("out", "first")
+    os.kill(int(sys.argv[2]), 9)
+    try:
+        lead.publish("out", "late")
+    except LeaseEnded:
+        print("refused", flush=True)
+    time.sleep(600)
+RaftNode.elect(sys.argv[1], "gw-1", stall_timeout=2).try_lead(work)
+"""
+    program = python(text, own_broker.url, str(own_broker.process.pid))
+    assert program.wait(60) == 70
+    until("its output", lambda: "refused" in str(program.lines))
 
 
 ENDINGS = {
@@ -179,9 +179,10 @@ STOPPING = {
     "sync": """
 from raft_over_mqtt.sync import RaftNode
 def work(lead):
-    lead.on_stop(lambda: print("stopped", node.is_leader(), flush=True))
+    stop = threading.Event()
+    lead.on_stop(lambda: (print("stopped", node.is_leader(), flush=True), stop.set()))
     print("works", flush=True)
-    threading.Event().wait()
+    stop.wait()
 node = RaftNode.elect(sys.argv[1], "gw-1")
 node.try_lead(work)
 """,

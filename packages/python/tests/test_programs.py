@@ -150,7 +150,9 @@ def client_program(cluster, tmp_path, python):
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP])
 def test_a_client_that_is_ended_gives_up_its_election_and_its_place(client_program, number):
     node, start = client_program
-    body = "import threading\nclient.while_elected('job', 'a', lambda _: threading.Event().wait(), ttl=60)"
+    body = """import threading
+stop = threading.Event()
+client.while_elected('job', 'a', lambda claim: claim.on_stop(stop.set) or stop.wait(), ttl=60)"""
 
     def leases():
         return node.request({"op": "leases"})["leases"]

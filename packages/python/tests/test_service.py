@@ -3,6 +3,7 @@
 import asyncio
 import time
 from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import TimeoutError as FutureTimeout
 
 import pytest
 from conftest import until
@@ -86,17 +87,22 @@ def test_a_client_that_vanishes_is_replaced_within_its_failover_time(node, clust
 
 
 @pytest.mark.parametrize("priority", [None, 100])
-def test_a_candidate_that_hangs_gives_way_does_no_further_step_and_stands_again(node, cluster, priority):
+def test_a_candidate_that_hangs_gives_way_when_it_wakes_does_no_further_step_and_stands_again(node, cluster, priority):
     log = []
+
+    def stand_by():
+        with node.campaign("pump", "b", priority=priority):
+            log.append("the other works")
 
     async def work(claim):
         log.append("works")
         if len(log) > 1:
             return
-        # It blocks this event loop until another candidate has won.
-        other = ThreadPoolExecutor().submit(node.campaign, "pump", "b", priority=priority)
-        with other.result(timeout=6):
-            assert not claim.is_held
+        other = ThreadPoolExecutor().submit(stand_by)
+        # It blocks this event loop until it has to give way, and a while longer.
+        until("the request to give way", lambda: not claim.is_held)
+        with pytest.raises(FutureTimeout):
+            other.result(timeout=2)
         await asyncio.sleep(0)
         log.append("goes on")
 
@@ -105,7 +111,7 @@ def test_a_candidate_that_hangs_gives_way_does_no_further_step_and_stands_again(
             await client.while_elected("pump", "a", work, priority=priority, ttl=60)
 
     asyncio.run(main())
-    assert log == ["works", "works"]
+    assert log == ["works", "the other works", "works"]
 
 
 @pytest.mark.parametrize("where", ["sync work", "async work", "beside the work"])

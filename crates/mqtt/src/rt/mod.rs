@@ -66,6 +66,14 @@ pub fn is_disk_stalled() -> bool {
     false
 }
 
+/// Ends all tasks of the calling task's process, if that is simulated.
+pub fn kill_simulated_process() {
+    #[cfg(feature = "simulation")]
+    if let Some(process) = Process::current() {
+        process.kill();
+    }
+}
+
 /// Returns a generator for jitter and names. It is not suitable for secrets.
 pub(crate) fn rng() -> fastrand::Rng {
     #[cfg(feature = "simulation")]

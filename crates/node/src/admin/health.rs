@@ -24,7 +24,7 @@ pub struct Health {
     pub verdict: ClusterVerdict,
     /// Each consumer's node, progress and losses.
     pub consumers: Vec<ConsumerStatus>,
-    /// False while work on this node has failed, is stuck, has outlived its lead or cannot reach its session.
+    /// False while work on this node has failed, is stuck or cannot reach its session.
     ///
     /// Use this for a probe that restarts the process, since it does not depend on other nodes.
     pub is_node_ok: bool,

@@ -72,7 +72,7 @@ impl Admin<'_> {
 
     /// Transfers leadership to `to`, or to the voter with the best metric. Returns the new leader's name.
     ///
-    /// The old leader's work [stops first](RaftNode::set_relinquish_timeout).
+    /// The old leader's work stops first.
     ///
     /// # Errors
     /// [`Error::Refused`] or [`Error::NotYet`] if the leader stayed, and [`Error::Unknown`] if no answer came in time.

@@ -14,8 +14,8 @@ use crate::messaging::{self, Message, Properties, PublishOptions};
 impl RaftNode {
     /// Calls `handler` on this thread for each message, like the async [`consume`](crate::RaftNode::consume).
     ///
-    /// The handler cannot be cancelled, so it may outlast the lease. Its publishes then fail. Another node takes over if
-    /// one call takes longer than the [`stall_timeout`](crate::NodeBuilder::stall_timeout), 8 s by default.
+    /// The handler cannot be cancelled, so it may outlast the lease. Its publishes then fail. Another node takes over after
+    /// a call that has taken longer than the [`stall_timeout`](crate::NodeBuilder::stall_timeout), 8 s by default.
     pub fn consume<E: From<Error> + Display>(
         &self,
         name: &str,

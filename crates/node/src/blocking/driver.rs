@@ -13,6 +13,7 @@ use crate::background::Background;
 use crate::error::{Error, Result};
 use crate::node::RaftNode;
 use crate::node::builder::NodeBuilder;
+use crate::tenure::Tenure;
 
 /// A node and the runtime of its tasks. Dropping it shuts the node down.
 #[derive(Debug)]
@@ -39,7 +40,14 @@ impl Runtime {
         Ok(Arc::new(Runtime(thread)))
     }
 
+    /// Waits for a request.
     pub(super) fn block_on<F: Future>(&self, future: F) -> F::Output {
+        let _waiting = Tenure::waiting();
+        self.block_until(future)
+    }
+
+    /// Waits for an event. Unlike a request, that does not excuse work that goes on after its lease.
+    pub(super) fn block_until<F: Future>(&self, future: F) -> F::Output {
         assert!(
             !self.0.is_current_thread(),
             "a blocking call on the node's own thread would deadlock: do not make one in a log function"
@@ -49,7 +57,7 @@ impl Runtime {
 
     /// Returns `None` if the future is not ready within `timeout`.
     pub(super) fn block_for<F: Future>(&self, timeout: Duration, future: F) -> Option<F::Output> {
-        self.block_on(async { tokio::time::timeout(timeout, future).await.ok() })
+        self.block_until(async { tokio::time::timeout(timeout, future).await.ok() })
     }
 }
 

@@ -1,7 +1,6 @@
 //! Leadership for work that cannot be cancelled, and therefore has to check it.
 
 use std::fmt;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -14,8 +13,9 @@ use crate::blocking::kv::Kv;
 use crate::blocking::messaging::Messaging;
 use crate::error::{Error, Result};
 use crate::mutex::lock;
-use crate::node::leadership::{self, Running};
+use crate::node::leadership;
 use crate::node::worker::{Polling, Worker};
+use crate::watchdog::Running;
 
 /// The right to act as the only leader, which [`RaftNode::try_lead`](super::RaftNode::try_lead) passes to its work.
 pub struct Leadership<'a> {
@@ -26,8 +26,6 @@ pub struct Leadership<'a> {
     stoppers: Mutex<Vec<Stopper>>,
     _running: Running,
     leadership: Arc<leadership::Leadership>,
-    /// Once the work has been told of a loss, its return must not count as finishing, even if the lease is renewed.
-    is_lost: Arc<AtomicBool>,
     driver: &'a Driver,
 }
 
@@ -62,10 +60,14 @@ impl Leadership<'_> {
         let is_timed = lock(&self.stoppers).is_empty();
         *lock(&self.busy) = Some(Polling::begin(&self.driver.node).timed(is_timed));
         let remaining = self.leadership.remaining();
-        let was_lost = self
-            .is_lost
-            .fetch_or(remaining.is_zero(), Ordering::Relaxed);
-        if was_lost { Duration::ZERO } else { remaining }
+        if remaining.is_zero() {
+            self.leadership.tell_to_stop();
+        }
+        // Once the work has been told of a loss, its return must not count as finishing, even if the lease is renewed.
+        match self.leadership.was_told_to_stop() {
+            true => Duration::ZERO,
+            false => remaining,
+        }
     }
 
     /// Sleeps for `time`, but wakes as soon as the leadership is lost. Returns [`is_held`](Self::is_held).
@@ -75,7 +77,9 @@ impl Leadership<'_> {
         if self.is_held() {
             *lock(&self.busy) = None;
             let lost = self.driver.runtime.block_for(time, self.leadership.lost());
-            self.is_lost.fetch_or(lost.is_some(), Ordering::Relaxed);
+            if lost.is_some() {
+                self.leadership.tell_to_stop();
+            }
         }
         self.is_held()
     }
@@ -100,12 +104,12 @@ impl Leadership<'_> {
     /// Fails if the thread cannot be created.
     #[inline]
     pub fn on_stop(&self, stop: impl FnOnce() + Send + 'static) -> Result<()> {
-        let (leadership, is_lost) = (Arc::clone(&self.leadership), Arc::clone(&self.is_lost));
+        let leadership = Arc::clone(&self.leadership);
         let (runtime, (working, returned)) = (Arc::clone(&self.driver.runtime), oneshot::channel());
         let thread = std::thread::Builder::new().spawn(move || {
             runtime.block_on(async {
                 tokio::select! {
-                    () = leadership.lost() => is_lost.store(true, Ordering::Relaxed),
+                    () = leadership.lost() => leadership.tell_to_stop(),
                     _ = returned => {}
                 }
             });
@@ -153,10 +157,11 @@ pub(super) fn lead<T>(
             stoppers: Mutex::default(),
             _running: leadership.running(),
             leadership,
-            is_lost: Arc::default(),
             driver,
         };
+        let entered = leadership.leadership.enter();
         let done = work(&leadership);
+        drop(entered);
         let has_failed = is_failure(&done);
         if let Some(done) = worker.conclude(done, !leadership.is_held(), has_failed) {
             return Ok(done);

@@ -124,6 +124,6 @@ impl Iterator for Subscription {
 
     #[inline]
     fn next(&mut self) -> Option<Message> {
-        self.1.block_on(poll_fn(|cx| self.0.poll_message(cx)))
+        self.1.block_until(poll_fn(|cx| self.0.poll_message(cx)))
     }
 }

@@ -8,7 +8,7 @@
 //! use raft_over_mqtt::RaftNode;
 //!
 //! fn main() -> raft_over_mqtt::Result<()> {
-//!     let node = RaftNode::elect("mqtt://127.0.0.1", "gw-1")?.start_blocking()?;
+//!     let node = RaftNode::elect("mqtt://127.0.0.1", "gw-1")?.cluster("poller").start_blocking()?;
 //!     node.try_lead(|leadership| {
 //!         while leadership.is_held() {
 //!             println!("polling, with {} nodes online", node.active_nodes().len());

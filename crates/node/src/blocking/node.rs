@@ -49,12 +49,10 @@ impl RaftNode {
     /// outlasts the lease can overlap with the next leader, so protect shared resources with [`Leadership::token`].
     /// Work that blocks in one long call can register [`Leadership::on_stop`] instead.
     ///
-    /// If the work still runs 3 s after its lease has ended, the node logs an error, and its
-    /// [`health`](Self::health) is not ok until the work returns.
-    ///
     /// Another node takes over if the work panics or returns an `Err`, as with the async
-    /// [`try_lead`](crate::RaftNode::try_lead). It also does if the work goes longer than the
-    /// [`stall_timeout`](NodeBuilder::stall_timeout), 8 s by default, without checking its leadership.
+    /// [`try_lead`](crate::RaftNode::try_lead). It also does once work has returned that went longer than the
+    /// [`stall_timeout`](NodeBuilder::stall_timeout), 8 s by default, without checking its leadership. Work that does not
+    /// return ends the process.
     ///
     /// # Errors
     /// Returns the work's error, or the error that has stopped the node.

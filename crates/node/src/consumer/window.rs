@@ -27,8 +27,8 @@ use super::waiting::Waiting;
 use super::{MAX_INCOMING, Output};
 use crate::clock;
 use crate::error::{Error, Result};
+use crate::kv::handle::STALL_TIMEOUT;
 use crate::messaging::{BUFFER_BYTES, Message};
-use crate::node::builder::STALL_TIMEOUT;
 
 /// A dead letter of this size is not refused for being too large.
 const SMALL_LETTER: usize = 256;

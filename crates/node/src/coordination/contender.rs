@@ -228,7 +228,8 @@ impl Kv {
     /// process stands again. When the work finishes, the next candidate wins at once and the result is returned.
     ///
     /// A cluster can have any number of elections, and their winners need not be its leader. Others see `value` in
-    /// [`Kv::elected`]. If this process dies, they wait for at most `ttl`.
+    /// [`Kv::elected`]. If this process dies, they wait for at most `ttl`. Work that blocks its thread and never returns
+    /// [ends the process](Self::with_stall_timeout).
     ///
     /// ```no_run
     /// # async fn collect(token: raft_over_mqtt::coordination::LockToken) {}
@@ -255,10 +256,11 @@ impl Kv {
         F: FnMut(Arc<Held>) -> W,
         W: Future<Output = T>,
     {
-        let (name, value) = (name.to_owned(), value.into());
-        self.contend(Claim::Election { name, value }, ttl)
-            .while_held(work)
-            .await
+        let claim = Claim::Election {
+            name: name.to_owned(),
+            value: value.into(),
+        };
+        self.contend(claim, ttl).while_held(name, work).await
     }
 
     /// Returns the TTL with which an election fails over within the failover time of this
@@ -290,16 +292,23 @@ impl Kv {
 impl Contender {
     async fn while_held<W: Future>(
         mut self,
+        name: &str,
         mut work: impl FnMut(Arc<Held>) -> W,
     ) -> Result<W::Output> {
+        let watchdog = self.kv.watchdog();
         loop {
             let held = Arc::new(self.next().await?);
-            let working = work(Arc::clone(&held));
-            let done = tokio::select! {
-                biased;
-                () = held.lost() => None,
-                done = working => Some(done),
+            let working = async {
+                tokio::select! {
+                    biased;
+                    () = held.lost() => None,
+                    done = async { work(Arc::clone(&held)).await } => Some(done),
+                }
             };
+            let done = self
+                .kv
+                .supervise((name, &watchdog), &held, |it| it, working)
+                .await;
             // A lease that cannot be revoked now expires.
             let _ = held.session().end().await;
             if let Some(done) = done {

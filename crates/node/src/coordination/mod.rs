@@ -34,6 +34,7 @@ pub(crate) mod lock;
 
 mod barrier;
 pub(crate) mod session;
+mod supervised;
 mod work;
 
 #[doc(inline)]

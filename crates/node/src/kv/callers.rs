@@ -6,7 +6,7 @@ use raft::LeaseEpoch;
 use replica::{Done, Operation, RequestError, Token, Write};
 use tokio::sync::oneshot;
 
-use crate::kv::fence::WriteFence;
+use crate::tenure::WriteFence;
 
 type Outcome = Result<Done, RequestError>;
 

@@ -12,8 +12,8 @@ use replica::{
 use tokio::sync::{mpsc, oneshot};
 
 use crate::kv::callers::is_cancellable;
-use crate::kv::fence::WriteFence;
 use crate::metrics::Metrics;
+use crate::tenure::WriteFence;
 
 /// A request of a [`Kv`](crate::kv::Kv) to a node or a client.
 #[derive(Debug)]
@@ -82,7 +82,6 @@ pub(crate) enum Command {
     ClusterFacts(oneshot::Sender<status::ClusterFacts>),
     SetMetric(Metric),
     SetTags(Tags),
-    SetRelinquishTimeout(Duration),
     SetKeys(KeyRing),
     SetConfigProblem(Option<replica::Problem>),
     /// Take a step, and then answer. Sent after a change of the [`WorkMonitor`](crate::node::work_monitor::WorkMonitor).

@@ -21,10 +21,15 @@ use crate::error::{Error, Result};
 use crate::kv::Watch;
 use crate::kv::command::{Ask, Command, TaskEnds};
 use crate::kv::commit_time::CommitTime;
-use crate::kv::fence::WriteFence;
 use crate::kv::renewals::Renewals;
 use crate::log::Log;
+use crate::tenure::{NodeAddress, Tenure, WriteFence};
 use crate::timeout::Timeout;
+use crate::watchdog::Watchdog;
+
+/// The default of [`NodeBuilder::stall_timeout`](crate::NodeBuilder::stall_timeout). It equals the election timeout of
+/// node-raft-over-mqtt 1.2.1.
+pub const STALL_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// How many commit times a request gets on a slow link or disk: two to be admitted, one to the leader and back, one for
 /// the commit, and the rest for jitter.
@@ -42,8 +47,8 @@ const TTL_COMMITS: u32 = 7;
 /// [leases](#leases), [named elections](#running-work-under-a-named-election) and
 /// [operating services](#services-listing-and-operating).
 ///
-/// A write whose future is dropped is not sent again, but a copy that is on its way may still be applied. The leader's work
-/// should therefore write through [`Leadership::kv`](crate::Leadership::kv).
+/// A write whose future is dropped is not sent again, but a copy that is on its way may still be applied. A write of the
+/// leader's work is therefore tied to its lead, like those of [`Leadership::kv`](crate::Leadership::kv).
 ///
 /// Each write or transaction that changes something gets a new *revision*, which is the same on every node. Keys that
 /// begin with `_/` are reserved for the cluster, and a range includes them only if it also begins with `_/`.
@@ -88,6 +93,9 @@ pub struct Kv {
     pub(crate) interceptor: Option<Arc<dyn Interceptor>>,
     /// The leadership on whose behalf it writes.
     write_fence: Option<WriteFence>,
+    /// The node whose leader's work may call this handle.
+    node: Option<NodeAddress>,
+    pub(crate) stall_timeout: Option<Duration>,
 }
 
 /// Stands between a [`Kv`] and its node, so that `kv` need not know about consumers.
@@ -428,6 +436,17 @@ impl Kv {
     }
 }
 
+impl Kv {
+    /// Returns a handle whose [named elections](Self::while_elected) have this [stall timeout](crate::NodeBuilder::stall_timeout).
+    ///
+    /// The default is the node's, or 8 s for a client. With `None` or zero, work never ends the process.
+    #[must_use]
+    pub fn with_stall_timeout(mut self, timeout: impl Into<Option<Duration>>) -> Kv {
+        self.stall_timeout = timeout.into().filter(|it| !it.is_zero());
+        self
+    }
+}
+
 /// # Leases
 impl Kv {
     /// Creates a lease that expires after `ttl`, from 100 ms to a year, unless it is renewed.
@@ -435,9 +454,15 @@ impl Kv {
     /// A [`Session`](crate::coordination::Session) is a lease that renews itself.
     ///
     /// # Errors
-    /// See [`Kv::propose`].
+    /// [`Error::Refused`] if `ttl` is out of range. See also [`Kv::propose`].
     pub async fn grant(&self, ttl: Duration) -> Result<Granted> {
         let ttl_ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX);
+        if !replica::LEASE_TTL_MS.contains(&ttl_ms) {
+            let why = format!(
+                "a time to live must be from 100 ms to 365 days, not {ttl:?}: check its unit"
+            );
+            return Err(Error::Refused(why));
+        }
         let operation = Operation::Write(Write::Grant { ttl_ms });
         self.granted(operation).await
     }
@@ -544,7 +569,20 @@ impl Kv {
             spare_ranges: None,
             interceptor: None,
             write_fence: None,
+            node: None,
+            stall_timeout: Some(STALL_TIMEOUT),
         }
+    }
+
+    pub(crate) fn of_node(mut self, node: NodeAddress) -> Kv {
+        self.node = Some(node);
+        self
+    }
+
+    /// Returns a new watchdog for work under this handle's claims.
+    pub(crate) fn watchdog(&self) -> Watchdog {
+        let log = self.log.as_deref().cloned();
+        Watchdog::new(self.stall_timeout, log.unwrap_or_else(Log::of_client))
     }
 
     /// Ties a node's handle to a leadership. Like that, it does not keep the node running.
@@ -552,7 +590,7 @@ impl Kv {
         if let Asks::Node(node) = &self.asks {
             self.asks = Asks::OwnNode(node.downgrade());
         }
-        self.write_fence = Some(fence);
+        (self.write_fence, self.node) = (Some(fence), None);
         self.in_this_cluster()
     }
 
@@ -661,6 +699,11 @@ impl Kv {
     }
 
     pub(crate) async fn request(&self, operation: Operation) -> Result<Done> {
+        let is_write = matches!(operation, Operation::Write(_)) && operation.uses_unreserved_keys();
+        if let Some(tenure) = Tenure::of_call(self.node.filter(|_| is_write)) {
+            let kv = Box::new(self.clone().fenced_by(tenure.fence.clone()));
+            return Box::pin(kv.send(operation)).await;
+        }
         match &self.interceptor {
             Some(interceptor) => interceptor.request(self, operation).await,
             None => self.send(operation).await,

@@ -83,13 +83,12 @@
 //! The 4 MiB that user keys cannot take are enough for about 40,000 locks, waiters and elections.
 
 // This comes first in the API reference: see `lib.rs`.
-mod handle;
+pub(crate) mod handle;
 
 pub(crate) mod callers;
 pub(crate) mod command;
 pub(crate) mod commit_time;
 mod expiring;
-pub(crate) mod fence;
 pub(crate) mod renewals;
 mod watch;
 pub(crate) mod watchers;

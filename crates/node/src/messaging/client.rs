@@ -18,7 +18,7 @@ use crate::brokers::connection::Mqtt;
 use crate::error::{Error, Result};
 use crate::log::Log;
 use crate::mutex::lock;
-use crate::tenure::Tenure;
+use crate::tenure::{NodeAddress, Tenure};
 
 /// An MQTT client, from [`RaftNode::messaging`](crate::RaftNode::messaging),
 /// [`Client::messaging`](crate::Client::messaging) or [`Mqtt::messaging`].
@@ -35,6 +35,8 @@ struct Inner {
     /// Dropped after `closing`, so that a will is published and not withdrawn.
     pool: Mutex<Pool>,
     backlog: Backlog,
+    /// The node whose leader's work may call this client.
+    node: Option<NodeAddress>,
 }
 
 /// Brokers differ in how many copies of a message they send for overlapping filters, and would repeat retained
@@ -57,7 +59,12 @@ impl Mqtt {
 
 impl Messaging {
     pub(crate) fn new(endpoint: Endpoint) -> Messaging {
+        Messaging::of_node(endpoint, None)
+    }
+
+    pub(crate) fn of_node(endpoint: Endpoint, node: Option<NodeAddress>) -> Messaging {
         let inner = Inner {
+            node,
             endpoint: Arc::new(endpoint),
             pool: Mutex::default(),
             backlog: Backlog::default(),
@@ -67,8 +74,8 @@ impl Messaging {
     }
 
     /// Returns a handle that publishes only during `tenure`.
-    pub(crate) fn during(&self, tenure: Tenure) -> Messaging {
-        Messaging(Arc::clone(&self.0), Some(Arc::new(tenure)))
+    pub(crate) fn during(&self, tenure: Arc<Tenure>) -> Messaging {
+        Messaging(Arc::clone(&self.0), Some(tenure))
     }
 
     /// Publishes a message with QoS 1, and waits until the broker has acknowledged it.
@@ -153,7 +160,7 @@ impl Messaging {
             retain: options.retain,
             properties,
         };
-        let Some(tenure) = &self.1 else {
+        let Some(tenure) = &self.1.clone().or_else(|| Tenure::of_call(self.0.node)) else {
             return self.main().call(call, None).await;
         };
         tokio::select! {

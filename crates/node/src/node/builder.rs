@@ -14,6 +14,7 @@ use crate::brokers::connection::Mqtt;
 use crate::direct::setting::ListAddresses;
 use crate::error::{Error, Result};
 use crate::files::default_dir::DefaultDir;
+use crate::kv::handle::STALL_TIMEOUT;
 use crate::log::LogFunction;
 use crate::node::RaftNode;
 use crate::node::extension::ExtensionSettings;
@@ -28,9 +29,6 @@ pub const DEFAULT_CLUSTER: &str = "default";
 /// The default request timeout.
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The default of [`NodeBuilder::stall_timeout`]. It equals the election timeout of node-raft-over-mqtt 1.2.1.
-pub const STALL_TIMEOUT: Duration = Duration::from_secs(8);
-
 /// The settings of a node, from [`RaftNode::elect`] or [`RaftNode::initialize`].
 ///
 /// Finish with [`start`](Self::start), or with [`start_blocking`](Self::start_blocking) in a program without async.
@@ -42,6 +40,8 @@ pub struct NodeBuilder {
     pub(crate) id: String,
     pub(crate) prefix: String,
     pub(crate) cluster: String,
+    /// The program that the node announces. `None` once the cluster has been named.
+    pub(crate) program: Option<String>,
     pub(crate) voters: Vec<String>,
     pub(crate) expect_voters: Option<u32>,
     pub(crate) auto: bool,
@@ -80,6 +80,13 @@ pub struct NodeBuilder {
     pub(crate) one_session: bool,
     pub(crate) log_function: Option<LogFunction>,
     pub(crate) stderr_warnings: bool,
+}
+
+/// The name under which this process was started. Unlike its path, that stays when a link points to a new version.
+fn program_name() -> String {
+    let path = PathBuf::from(std::env::args_os().next().unwrap_or_default());
+    let stem = path.file_stem().unwrap_or_default();
+    stem.to_string_lossy().into_owned()
 }
 
 /// Without the secrets.
@@ -197,6 +204,7 @@ impl RaftNode {
             id: id.into(),
             prefix: DEFAULT_PREFIX.to_owned(),
             cluster: DEFAULT_CLUSTER.to_owned(),
+            program: Some(program_name()),
             voters: Vec::new(),
             expect_voters: None,
             auto: false,
@@ -247,8 +255,17 @@ impl NodeBuilder {
     }
 
     /// Sets the cluster's name, so that several clusters can share a broker. The default is `default`.
+    ///
+    /// Without a name, a node of [`RaftNode::elect`] stops if the leader is another program.
     pub fn cluster(mut self, cluster: impl Into<String>) -> NodeBuilder {
-        self.cluster = cluster.into();
+        (self.cluster, self.program) = (cluster.into(), None);
+        self
+    }
+
+    /// Replaces the name of the executable as the program that a node without a cluster name announces.
+    #[doc(hidden)]
+    pub fn program(mut self, name: Option<&str>) -> NodeBuilder {
+        self.program = self.program.and(name).map(str::to_owned);
         self
     }
 
@@ -314,13 +331,16 @@ impl NodeBuilder {
         self
     }
 
-    /// Sets how long the work in [`RaftNode::try_lead`] may block its thread before another node takes over. The default is
-    /// 8 s, and `None` or zero allows any time.
+    /// Sets how long the work in [`RaftNode::try_lead`] may block its thread. The default is 8 s.
     ///
-    /// A blocked call cannot be interrupted, so it may still be running when the next leader starts. So may a thread of
-    /// `spawn_blocking`, which outlives the future that awaits it. Give such a thread one short step at a time, and check
-    /// [`is_stop_requested`](crate::Leadership::is_stop_requested) before each, so that a hand-over waits for it. Only the
-    /// fencing token protects against a step that outlasts the lease.
+    /// After that time the status shows the stall, and the node hands over as soon as the work has returned. **Work that
+    /// cannot be stopped ends the process with exit code 70.** That happens when it has kept another node or a shutdown
+    /// waiting until a minute beyond this time, or still runs this long after its lease has ended. With `None` or zero the
+    /// work may take any time, and the lead stays meanwhile.
+    ///
+    /// The node does not see a thread of `spawn_blocking`, which outlives the future that awaits it. Give such a thread one
+    /// short step at a time, and check [`is_stop_requested`](crate::Leadership::is_stop_requested) before each, so that a
+    /// hand-over waits for it. Only the fencing token protects against a step that outlasts the lease.
     pub fn stall_timeout(mut self, timeout: impl Into<Option<Duration>>) -> NodeBuilder {
         self.stall_timeout = timeout.into().filter(|timeout| !timeout.is_zero());
         self

@@ -84,7 +84,10 @@ impl NodeBuilder {
         self
     }
 
-    /// Declares that the broker is a single process, so that [`RaftNode::elect`] does not warn that it trusts it.
+    /// Declares that the broker is a single process, so that [`RaftNode::elect`] does not check that.
+    ///
+    /// Without this or [`replicas`](Self::replicas), a leader needs a majority of the online nodes once these are known to
+    /// use several broker processes.
     pub fn single_broker(mut self) -> NodeBuilder {
         self.has_single_broker = true;
         self

@@ -21,6 +21,7 @@ use crate::mutex::lock;
 use crate::node::shared::Shared;
 use crate::node::status::Status;
 use crate::presence::manager::PresenceManager;
+use crate::tenure::Tenure;
 use crate::timeout::Timeout;
 
 /// A handle to a running node.
@@ -63,6 +64,7 @@ pub(crate) struct Configured {
     pub(crate) topic_root: String,
     pub(crate) data_dir: PathBuf,
     pub(crate) has_replicas: bool,
+    pub(crate) stall_timeout: Option<Duration>,
     pub(crate) metric: Mutex<Metric>,
     pub(crate) election_timeout: Duration,
     pub(crate) heartbeat_interval: Duration,
@@ -91,6 +93,9 @@ impl RaftNode {
     /// # Errors
     /// Returns the error that had stopped the node earlier, if there was one.
     pub async fn shutdown(&self) -> Result<()> {
+        if Tenure::current(self.shared.address()).is_some() {
+            self.shared.watchdog.forget_all();
+        }
         // A node that has stopped by itself takes no command, and says why below.
         let _ = self.commands.send(Command::Shutdown).await;
         self.stopped().await.map_err(Error::Ended)
@@ -131,6 +136,8 @@ impl RaftNode {
             .with_commit_time(&self.shared.commit_time)
             .with_renewals(&self.shared.renewals)
             .with_log(self.logger())
+            .of_node(self.shared.address())
+            .with_stall_timeout(self.configured.stall_timeout)
             .with_failover(self.shared.failover.get().copied())
     }
 }
@@ -334,16 +341,6 @@ impl RaftNode {
             ));
         }
         self.send(Command::SetKeys(keys)).await
-    }
-
-    /// Sets how long a hand-over waits for each [`Leadership`](crate::Leadership) to be dropped. The default is 10 s.
-    ///
-    /// After that time, the next leader waits for the lease to end instead.
-    ///
-    /// # Errors
-    /// Fails if the node has stopped.
-    pub async fn set_relinquish_timeout(&self, timeout: Duration) -> Result<()> {
-        self.send(Command::SetRelinquishTimeout(timeout)).await
     }
 
     /// Returns the [election timeout](crate::NodeBuilder::election_timeout) that the node started with. If you did not

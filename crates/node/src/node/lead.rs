@@ -33,8 +33,12 @@ impl RaftNode {
     /// # }
     /// ```
     ///
-    /// Call this once your program is ready. Before the call, and after it has returned or was dropped, the node leaves
-    /// the lead to nodes that have work.
+    /// Call this once your program is ready. Before the call, and after it has failed or was dropped, the node leaves
+    /// the lead to nodes that have work. After work that has succeeded it keeps the lead, even against a better metric,
+    /// because that work may have spawned a task. A shutdown or [`step_down`](Self::step_down) passes the lead on.
+    ///
+    /// A write or publish that the work makes through this node is tied to the lead, like those of [`Leadership::kv`].
+    /// Calls of other tasks are not, nor are calls that follow a request to stop.
     ///
     /// If the compiler cannot infer the error type, name it with `try_lead::<_, MyError>(…)`. Inside `tokio::spawn`, write
     /// `async move |leadership|` with a clone of the node, or the compiler reports that `Send` "is not general enough".
@@ -62,8 +66,8 @@ impl RaftNode {
     /// An `Err` after the lead is lost, or a hand-over or shutdown has begun, is not a failure: the node logs a warning and
     /// stands by. The warning cannot show the error, since `E` need not implement `Display`.
     ///
-    /// Another node also takes over if the work blocks its thread for longer than the
-    /// [`stall_timeout`](crate::NodeBuilder::stall_timeout). The back-off then starts when the blocked call returns.
+    /// If the work blocks its thread for longer than the [`stall_timeout`](crate::NodeBuilder::stall_timeout), another
+    /// node takes over once the blocked call has returned, and a back-off starts. Work that never returns ends the process.
     /// The node itself is a task on your runtime, so blocking all of its threads loses the lead, by default within a
     /// second.
     ///

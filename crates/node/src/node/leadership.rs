@@ -1,28 +1,29 @@
 //! Leadership that can be relied on: a claim with a token and an end.
 //!
 //! [`Leadership`] is held by code that acts as the only leader. As long as one is held, a hand-over of
-//! the lead waits, within bounds, for it to be dropped: so what it protects has stopped here before
+//! the lead waits for it to be dropped: so what it protects has stopped here before
 //! it begins elsewhere. When the claim is lost instead, by a cut, a pause or an election,
 //! [`Leadership::lost`] says so in time; what a machine that was paused cannot know, the token
 //! makes harmless.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use raft::{LeadershipToken, Lease, LeaseEpoch};
+use replica::{Availability, WorkState};
 use tokio::sync::watch;
 
 use crate::clock;
 use crate::error::{Error, Result};
 use crate::kv::Kv;
-use crate::kv::fence::WriteFence;
 use crate::messaging::Messaging;
 use crate::node::RaftNode;
 use crate::node::shared::{Holder, Shared};
-use crate::tenure::{Leases, Tenure};
+use crate::tenure::{Entered, Leases, Tenure, WriteFence};
+use crate::watchdog::{Running, Watched};
 
-/// How long a shutdown waits for work to finish.
+/// How long a hand-over or shutdown lets work finish before it cancels that, or gives up on a [`Leadership`].
 pub const FINISH_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The right to act as the only leader, with its fencing token.
@@ -44,12 +45,12 @@ pub const FINISH_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Debug)]
 pub struct Leadership {
     shared: Arc<Shared>,
-    fence: WriteFence,
+    tenure: Arc<Tenure>,
+    work: Arc<LeaderWork>,
     kv: Box<Kv>,
     messaging: Messaging,
     /// Set once the work looks out for a request to stop. The leadership then lasts through a hand-over.
     finisher: OnceLock<watch::Receiver<()>>,
-    was_told_to_stop: AtomicBool,
     /// Delays a hand-over. Dropped last, since that wakes the driver.
     _holder: Holder,
 }
@@ -60,14 +61,18 @@ impl Leadership {
     /// Pass it to each resource that you change. A resource that rejects tokens lower than the highest it has seen is
     /// safe even from a leader that was paused and has not noticed that it was replaced.
     pub fn token(&self) -> LeadershipToken {
-        self.fence.epoch.token()
+        self.tenure.fence.epoch.token()
     }
 
-    /// Declares that work is running which cannot be cancelled. For the packages in other languages.
+    /// Declares that work is running which cannot be cancelled. A hand-over waits for it, however long.
     #[doc(hidden)]
     pub fn running(&self) -> Running {
-        self.shared.work().run_begins(self.fence.epoch);
-        Running(Arc::clone(&self.shared), self.fence.epoch)
+        self.shared.watchdog.watch(Arc::clone(&self.work) as _)
+    }
+
+    /// Ties this thread's ordinary writes and publishes to this leadership.
+    pub(crate) fn enter(&self) -> Entered {
+        self.tenure.enter()
     }
 
     /// Returns the cluster's keys, for writes that must never follow those of the next leader.
@@ -97,11 +102,7 @@ impl Leadership {
     /// **A message that was written to the socket in time cannot be recalled,** so a stalled link can still deliver it
     /// after the successor's. If the receiver must rule that out, send it the [`token`](Self::token).
     pub fn messaging(&self) -> Messaging {
-        let tenure = Tenure {
-            leases: self.shared.leases.clone(),
-            fence: self.fence.clone(),
-        };
-        self.messaging.during(tenure)
+        self.messaging.during(Arc::clone(&self.tenure))
     }
 
     /// Returns whether this node is still the only leader.
@@ -135,15 +136,21 @@ impl Leadership {
 
     /// Returns whether the work should stop, because a hand-over or shutdown has begun.
     ///
-    /// From the first call on, either waits up to ten seconds for the work to return, so call this before the first
+    /// From the first call on, either gives the work ten seconds to return before it is cancelled, so call this before the first
     /// step. Work that returns on request starts again when the node next leads. It is still cut off if the lease ends.
     pub fn is_stop_requested(&self) -> bool {
         self.finisher
             .get_or_init(|| self.shared.finishers.subscribe());
         let is_requested = self.is_ending();
-        self.was_told_to_stop
-            .fetch_or(is_requested, Ordering::Relaxed);
+        if is_requested {
+            self.tell_to_stop();
+        }
         is_requested
+    }
+
+    /// Records that the work knows of its end.
+    pub(crate) fn tell_to_stop(&self) {
+        self.tenure.was_told_to_stop.store(true, Ordering::Relaxed);
     }
 
     /// Whether the lead is lost, or a hand-over or shutdown has begun.
@@ -152,11 +159,11 @@ impl Leadership {
     }
 
     fn owns(&self, lease: Lease) -> bool {
-        lease.epoch == self.fence.epoch && !self.fence.is_closed()
+        lease.epoch == self.tenure.fence.epoch && !self.tenure.fence.is_closed()
     }
 
     pub(crate) fn was_told_to_stop(&self) -> bool {
-        self.was_told_to_stop.load(Ordering::Relaxed)
+        self.tenure.was_told_to_stop.load(Ordering::Relaxed)
     }
 
     /// Waits until [`is_stop_requested`](Self::is_stop_requested). This method is cancel safe.
@@ -179,18 +186,37 @@ impl Leadership {
 
 impl Drop for Leadership {
     fn drop(&mut self) {
-        self.fence.close();
+        self.tenure.fence.close();
     }
 }
 
-/// Work that runs until this is dropped. The node reports it if it outlasts its lease.
+/// The work under one lease.
 #[derive(Debug)]
-pub struct Running(Arc<Shared>, LeaseEpoch);
+struct LeaderWork(Weak<Shared>, LeaseEpoch);
 
-impl Drop for Running {
-    fn drop(&mut self) {
-        if self.0.work().run_ends(self.1) {
-            self.0.late_work_ended.notify_one();
+impl Watched for LeaderWork {
+    fn state(&self) -> WorkState {
+        let (Some(shared), now) = (self.0.upgrade(), clock::now()) else {
+            return WorkState::Uncovered;
+        };
+        let leases = shared.current_leases();
+        if !(leases.exclusive).is_some_and(|it| it.epoch == self.1 && now < it.until) {
+            return WorkState::Uncovered;
+        }
+        let availability = shared.work().availability(now);
+        WorkState::Covered {
+            is_stalled: matches!(
+                availability,
+                Availability::Stalled | Availability::Unresponsive
+            ),
+            is_awaited: leases.leading.is_none(),
+        }
+    }
+
+    fn on_overrun(&self) {
+        if let Some(shared) = self.0.upgrade() {
+            shared.work().history.back_off(clock::now());
+            shared.save_work();
         }
     }
 }
@@ -228,9 +254,15 @@ impl RaftNode {
                     shared: Arc::clone(self.shared()),
                     kv: Box::new(self.kv().fenced_by(fence.clone())),
                     messaging: self.messaging(),
-                    fence,
+                    work: Arc::new(LeaderWork(Arc::downgrade(self.shared()), lease.epoch)),
+                    tenure: Arc::new(Tenure {
+                        node: self.shared().address(),
+                        leases: self.shared().leases.clone(),
+                        fence,
+                        watchdog: self.shared().watchdog.clone(),
+                        was_told_to_stop: AtomicBool::new(false),
+                    }),
                     finisher: OnceLock::new(),
-                    was_told_to_stop: AtomicBool::new(false),
                     _holder: holder,
                 });
             }

@@ -13,13 +13,15 @@ use tokio::time::timeout;
 use crate::clock;
 use crate::kv::commit_time::CommitTime;
 use crate::kv::renewals::Renewals;
+use crate::log::Log;
 use crate::log::history::History;
 use crate::metrics::Counters;
 use crate::mutex::lock;
 use crate::node::status::Status;
 use crate::node::work_monitor::WorkMonitor;
 use crate::presence::online::OnlineNodes;
-use crate::tenure::Leases;
+use crate::tenure::{Leases, NodeAddress};
+use crate::watchdog::Watchdog;
 
 /// How long it may take to find out whether a broker allows a second session.
 const SESSION_TRIAL: Duration = Duration::from_secs(10);
@@ -33,8 +35,10 @@ pub(crate) struct Shared {
     /// How many callers act on the lease.
     holders: Mutex<usize>,
     let_go: Notify,
-    /// Wakes the driver when work that had outlasted its lease returns.
-    pub(crate) late_work_ended: Notify,
+    /// Tracks the leader's work while it cannot be cancelled.
+    pub(crate) watchdog: Watchdog,
+    /// The nodes are known to use several broker processes.
+    pub(crate) has_several_brokers: AtomicBool,
     work: Mutex<WorkMonitor>,
     pub(crate) online: Arc<OnlineNodes>,
     rejections: Mutex<BTreeMap<String, u64>>,
@@ -79,13 +83,19 @@ pub(crate) struct Changed {
 }
 
 impl Shared {
-    pub(crate) fn new() -> Arc<Shared> {
+    pub(crate) fn new(stall_timeout: Option<Duration>, log: &Log) -> Arc<Shared> {
         Arc::new(Shared {
+            watchdog: Watchdog::new(stall_timeout, log.clone()),
+            history: Arc::clone(&log.history),
             disk_hangs: watch::Sender::new(false),
             retains_nothing: AtomicBool::new(false),
             connects: AtomicU64::new(0),
             ..Shared::default()
         })
+    }
+
+    pub(crate) fn address(&self) -> NodeAddress {
+        NodeAddress(std::ptr::from_ref(self).addr())
     }
 
     pub(crate) fn set_leases(&self, leases: Leases) {

@@ -33,7 +33,7 @@ impl Worker {
         Worker::begin(node, WorkEnd::Cancelled).await
     }
 
-    /// The same, but the node leaves the lead to others if this is its last worker to be dropped.
+    /// The same, but the node leaves the lead to others if this is its last worker to be dropped, unless the work has succeeded.
     pub async fn giving_way(node: &RaftNode) -> Worker {
         Worker::begin(node, WorkEnd::GaveWay).await
     }
@@ -73,9 +73,12 @@ impl Worker {
             self.node.on_work_failed(self.consumer.as_deref());
         }
         let mut end = lock(&self.end);
-        if *end == WorkEnd::Cancelled {
-            *end = WorkEnd::Finished;
-        }
+        *end = match *end {
+            WorkEnd::Cancelled => WorkEnd::Finished,
+            WorkEnd::GaveWay if !has_failed && self.consumer.is_none() => WorkEnd::Returned,
+            WorkEnd::Returned if has_failed => WorkEnd::GaveWay,
+            end => end,
+        };
     }
 
     /// Runs one attempt at the work, and returns its result. Returns `None` if the work has to run again, because the
@@ -118,19 +121,22 @@ impl Worker {
         leadership: &Leadership,
         start: impl FnOnce() -> F,
     ) -> Option<F::Output> {
-        // The closure is supervised too, since it may block or panic.
-        let mut work = pin!(async { start().await });
-        let watched = poll_fn(|context| {
-            let _running = leadership.running();
+        let mut work = pin!(async {
+            tokio::select! {
+                biased;
+                () = leadership.lost() => None,
+                // The closure is supervised too, since it may block or panic.
+                done = async { start().await } => Some(done),
+            }
+        });
+        // A hand-over that sees no running work has withdrawn the lease before `lost` is polled.
+        poll_fn(|context| {
+            let _guards = (leadership.running(), leadership.enter());
             let mut polling = Polling::begin(&self.node);
             polling.consumer = self.consumer.as_deref();
             work.as_mut().poll(context)
-        });
-        tokio::select! {
-            biased;
-            () = leadership.lost() => None,
-            done = watched => Some(done),
-        }
+        })
+        .await
     }
 }
 

@@ -12,6 +12,7 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use futures_util::FutureExt;
 use mqtt::rt::spawn_blocking;
@@ -49,6 +50,9 @@ use crate::tenure::Leases;
 
 /// How many inputs are taken in one step: bounds how long a burst delays the first answer.
 const MAX_INPUTS: usize = 256;
+
+/// How long work that has had its time to finish may take to be dropped.
+const CANCEL_TIME: Duration = Duration::from_millis(500);
 
 /// With so many answers waiting for the broker, one that has gone over a direct path is not sent there as well.
 const BROKER_BEHIND: usize = 8;
@@ -145,8 +149,10 @@ pub(crate) struct DriverState {
     keeps_state: bool,
     /// No handle is left that could ask for anything.
     abandoned: bool,
-    /// The lead is being handed over: code that acts on the lease is to stop.
-    relinquishing: bool,
+    /// The lead is being handed over, and work that can be cancelled has until this time to finish.
+    relinquish_by: Option<Time>,
+    /// The log has said that the nodes use several broker processes.
+    has_several_brokers: bool,
 }
 
 impl Driver {
@@ -189,6 +195,7 @@ impl Driver {
         self.wait().await?;
         self.gather()?;
         self.follow_work();
+        self.follow_brokers();
         if self.state.finish_by.is_some() && !self.state.stopping {
             self.shut_down();
         }
@@ -275,9 +282,16 @@ impl Driver {
     fn leases(&self) -> Leases {
         let (leading, finishing) = (self.replica.lease(), self.replica.finishing_lease());
         let exclusive = leading.or(finishing);
+        let is_in_time = |limit: Option<Time>| limit.is_none_or(|at| clock::now() < at);
         let (leading, finishing) = match self.state.finish_by {
-            None => (leading, finishing),
-            Some(_) => (None, exclusive.filter(|_| !self.state.stopping)),
+            None => (
+                leading,
+                finishing.filter(|_| is_in_time(self.state.relinquish_by)),
+            ),
+            limit => (
+                None,
+                exclusive.filter(|_| !self.state.stopping && is_in_time(limit)),
+            ),
         };
         Leases {
             leading,
@@ -289,10 +303,12 @@ impl Driver {
     /// Leaves the cluster once the work has finished. A node without a successor would otherwise cut it off.
     fn shut_down(&mut self) {
         let now = clock::now();
-        if !self.shared.finishers.is_closed()
-            && now < *self.state.finish_by.get_or_insert(now + FINISH_TIMEOUT)
-        {
-            return;
+        let is_busy = self.shared.watchdog.is_busy();
+        if is_busy || !self.shared.finishers.is_closed() {
+            let finish_by = *self.state.finish_by.get_or_insert(now + FINISH_TIMEOUT);
+            if is_busy || now < finish_by {
+                return;
+            }
         }
         self.shared.work().history.on_stopping();
         self.follow_work();
@@ -325,10 +341,28 @@ impl Driver {
         }
     }
 
+    /// Passes on that the nodes use several broker processes, and logs it however the node has learned that.
+    fn follow_brokers(&mut self) {
+        let is_known = self.replica.has_several_brokers();
+        if !is_known && self.shared.has_several_brokers.load(Ordering::Relaxed) {
+            self.state.inputs.push(Input::SeveralBrokers);
+        }
+        if is_known && !std::mem::replace(&mut self.state.has_several_brokers, true) {
+            // A node that takes this one's place in the process has to know too.
+            self.shared
+                .has_several_brokers
+                .store(true, Ordering::Relaxed);
+            self.log.warn(
+                "the nodes use several broker processes, across a bridge or in a broker cluster. So a node leads only while a majority \
+                 of the online nodes backs it, and one of two cannot replace the other after a power cut. Set `replicas` to the number of nodes, \
+                 or give all the same broker. A consumer needs all nodes on the same end of a bridge. See docs/production.md",
+            );
+        }
+    }
+
     /// Passes on a change in the program's fitness to lead.
     fn follow_work(&mut self) {
-        let (mut work, now) = (self.shared.work(), clock::now());
-        work.follow_lease(self.shared.current_leases().exclusive, now);
+        let (work, now) = (self.shared.work(), clock::now());
         let (availability, interest) = (work.availability(now), work.history.interest(now));
         let summary = work.summary(now);
         drop(work);
@@ -360,11 +394,7 @@ impl Driver {
                 log.warn("the leader's work has failed: this node leads only if no other can");
             }
             Availability::Stalled => log.warn(
-                "the leader's work has blocked its thread for longer than the stall timeout: this node leads only if no other can",
-            ),
-            Availability::Overdue => log.error(
-                "the work still runs although this node has lost the lead, so two nodes may be working. \
-                 Make it return when it is told to stop: docs/porting.md",
+                "the leader's work has blocked its thread for longer than the stall timeout: this node hands over once the work has returned",
             ),
         }
     }
@@ -390,7 +420,7 @@ impl Driver {
         }
         // What is overdue already says nothing of a pause.
         self.state.wake_at = wake_at.map(|at| at.max(now));
-        let relinquishing = self.state.relinquishing || self.state.finish_by.is_some();
+        let relinquishing = self.state.relinquish_by.or(self.state.finish_by).is_some();
         let abandoned = self.state.abandoned;
         let timer = self.state.timer.wait_until(wake_at);
         tokio::select! {
@@ -423,7 +453,10 @@ impl Driver {
                 self.relinquish();
                 Ok(())
             }
-            () = self.shared.late_work_ended.notified() => Ok(()),
+            () = self.shared.watchdog.returned(), if relinquishing => {
+                self.relinquish();
+                Ok(())
+            }
             () = timer => {
                 self.state.inputs.push(Input::Tick);
                 Ok(())
@@ -431,10 +464,14 @@ impl Driver {
         }
     }
 
-    /// Reports that no code acts on the lease any more, once that is so.
+    /// Reports that no code acts on the lease any more, once that is so. A `Leadership` without running work counts only
+    /// for a while, since its holder may have forgotten it.
     fn relinquish(&mut self) {
-        if self.state.relinquishing && !self.shared.is_held() {
-            self.state.relinquishing = false;
+        let shared = &self.shared;
+        let has_stopped = |by: &mut Time| {
+            !shared.watchdog.is_busy() && (!shared.is_held() || clock::now() >= *by + CANCEL_TIME)
+        };
+        if self.state.relinquish_by.take_if(has_stopped).is_some() {
             self.state.inputs.push(Input::Relinquished);
         }
     }
@@ -450,10 +487,15 @@ impl Driver {
             self.replica.next_deadline(),
             self.integrations.next_deadline(),
             self.shared.work().deadline(now),
-            self.state.finish_by.filter(|_| !self.state.stopping),
             late,
         ];
-        own.into_iter().flatten().chain(edges).min()
+        let limits = [
+            self.state.finish_by.filter(|_| !self.state.stopping),
+            self.state.relinquish_by,
+            self.state.relinquish_by.map(|at| at + CANCEL_TIME),
+        ];
+        let limits = limits.into_iter().flatten().filter(|at| *at > now);
+        own.into_iter().flatten().chain(edges).chain(limits).min()
     }
 
     /// Takes whatever else is there already.
@@ -644,7 +686,6 @@ impl Driver {
                 Input::SetTags(tags)
             }
             Command::SetConfigProblem(problem) => Input::ConfigProblem(problem),
-            Command::SetRelinquishTimeout(timeout) => Input::SetRelinquishTimeout(timeout),
             Command::SetKeys(ring)
                 if self.state.new_keys.is_none() && self.replica.has_keys(&ring) =>
             {
@@ -763,7 +804,7 @@ impl Driver {
                 self.shared.count_rejection(format!("{reason:?}"));
                 self.warn_once(log::rejected(&from, &reason));
             }
-            Event::Relinquish => self.state.relinquishing = true,
+            Event::Relinquish => self.state.relinquish_by = Some(clock::now() + FINISH_TIMEOUT),
             Event::Stop(reason) => return Err(Error::Stopped(reason)),
             event @ Event::Pair(PairEvent::KeepsState { .. }) => {
                 self.state.keeps_state = true;

@@ -15,6 +15,7 @@ use crate::brokers::identity::{BrokerKind, SYSTEM_TOPICS, identify};
 use crate::brokers::setup::random;
 use crate::messaging::Endpoint;
 use crate::node::shared::Shared;
+use crate::node::status::Status;
 use crate::runtime::broker_mark;
 
 /// How long a broker may take to send its next system topic, or its next retained status.
@@ -33,52 +34,52 @@ const MAX_REMOVED: usize = 16;
 const SMALL_SITE: usize = 10;
 const TURN: Duration = Duration::from_secs(2);
 
-/// Warns once, unless the broker is a single process. It looks again after each outage, since a new bridge needs a restart.
-pub(crate) async fn warn_of_trusted_broker(
+/// Tells the node if its cluster uses several broker processes. It looks again after each outage, since a new bridge
+/// needs a restart.
+pub(crate) async fn find_several_brokers(
     endpoint: &Endpoint,
     shared: &Shared,
     topics: &Topics,
 ) -> Option<()> {
     let mut status = shared.status.subscribe();
-    let mut was_single = false;
-    let doubt = loop {
+    let (mut is_first, connects) = (true, || shared.connects.load(Ordering::Relaxed));
+    loop {
         status.wait_for(|it| it.connected).await.ok()?;
-        match inspect(endpoint).await {
-            Some(BrokerKind::Clustered(what)) => break format!("it is a cluster ({what})"),
-            Some(BrokerKind::Bridged(_)) => break "it has a bridge".to_owned(),
-            Some(BrokerKind::OneProcess(_)) => {
-                if endpoint.has_spare_connections()
-                    && !shared.retains_nothing.load(Ordering::Relaxed)
-                    && finds_other_broker(endpoint, topics).await == Some(true)
-                {
-                    break "a node of this cluster seems to have used another one, as across a bridge (unless the broker removes idle sessions)"
-                        .to_owned();
-                }
-                was_single = true;
-            }
-            _ if was_single => {}
-            // An outage has interrupted the check.
-            _ if !status.borrow().connected && endpoint.has_spare_connections() => {}
-            _ => break "could not check that".to_owned(),
-        }
-        // A broker may allow one connection for each login without saying so. The check itself then ends the node's.
-        if !endpoint.has_spare_connections() {
+        let before = connects();
+        let kind = inspect(endpoint).await;
+        // A broker may allow one connection for each certificate without saying so. The check then ends the node's.
+        let has_stayed = status.borrow().connected && connects() == before;
+        let has_spare = endpoint.has_spare_connections() || kind.is_some() && has_stayed;
+        let has_marks = has_spare && !shared.retains_nothing.load(Ordering::Relaxed);
+        if matches!(kind, Some(BrokerKind::Clustered(_)))
+            || has_marks && finds_other_broker(endpoint, topics).await == Some(true)
+        {
+            shared.has_several_brokers.store(true, Ordering::Relaxed);
             return None;
         }
-        status.wait_for(|it| !it.connected).await.ok()?;
-    };
-    endpoint.log.warn(&format!(
-"`elect` trusts the broker to be a single process, but {doubt}. On a broker cluster or across a bridge, two nodes can lead during a partition. Set `replicas` to be safe on any broker, or `single_broker` (`singleBroker` in JavaScript) if all nodes use one broker process. A consumer needs all nodes on the same end of a bridge. See docs/production.md"
-    ));
-    None
+        // An outage may have interrupted the check.
+        if (has_stayed || !has_spare)
+            && std::mem::take(&mut is_first)
+            && !matches!(kind, Some(BrokerKind::OneProcess(_)))
+        {
+            endpoint.log.warn(
+                "`elect` trusts the broker to be a single process, but could not check that. On a broker cluster, two nodes can lead during a partition. Set `replicas` to be safe on any broker, or `single_broker` (`singleBroker` in JavaScript) if all nodes use one broker process. See docs/production.md",
+            );
+        }
+        if !has_spare {
+            return None;
+        }
+        let has_left = |it: &Status| !it.connected || connects() != before;
+        status.wait_for(has_left).await.ok()?;
+    }
 }
 
-/// Returns the broker's bridges, or else its kind.
+/// Returns the kind of the broker.
 async fn inspect(endpoint: &Endpoint) -> Option<BrokerKind> {
     let (publisher, mut events) = connect(endpoint, &SYSTEM_TOPICS).await?;
     let messages = collect(&mut events, CONNECT_TIMEOUT, SYSTEM_PAUSE).await;
     publisher.disconnect().await;
-    identify(&messages).pop()
+    identify(&messages).into_iter().next()
 }
 
 /// Returns whether the cluster's mark is of another broker. See [`broker_mark`].

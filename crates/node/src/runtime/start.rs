@@ -3,6 +3,7 @@
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use mqtt::rt;
 use raft::NodeKey;
@@ -41,7 +42,7 @@ use crate::node::handle::Configured;
 use crate::node::shared::{Changed, Shared};
 use crate::runtime::broker_sessions::BrokerSessions;
 use crate::runtime::driver::{Driver, DriverState, End, SharedPlan};
-use crate::runtime::inspection::{leader_record, remove_abandoned_topics, warn_of_trusted_broker};
+use crate::runtime::inspection::{find_several_brokers, leader_record, remove_abandoned_topics};
 use crate::runtime::integrations::Integrations;
 use crate::runtime::resume_file::ResumeFile;
 use crate::runtime::timing::Timing;
@@ -51,6 +52,9 @@ use crate::terms::in_own_terms;
 
 /// How many commands may wait for the node before callers wait too.
 const COMMANDS: usize = 4_096;
+
+/// How much of a program's name a node announces.
+const MAX_PROGRAM: usize = 200;
 
 /// The numbers that [`NodeBuilder::expect_voters`] takes.
 const EXPECTABLE: std::ops::RangeInclusive<u32> = 1..=9;
@@ -135,13 +139,13 @@ impl NodeBuilder {
 
     fn starting(mut self) -> Boxed<'static, Result<RaftNode>> {
         Box::pin(async move {
-            let shared = Shared::new();
             let log = Log {
                 node: self.id.as_str().into(),
                 hook: Hook::new(self.log_function.take()),
-                history: Arc::clone(&shared.history),
+                history: Arc::default(),
                 stderr: Arc::default(),
             };
+            let shared = Shared::new(self.stall_timeout, &log);
             log.stderr.set_on(self.stderr_warnings);
             if self.data_dir.is_none() && self.has_default_data_dir {
                 self.default_dir = Some(self.choose_default_dir(&log).await?);
@@ -360,6 +364,12 @@ impl NodeBuilder {
             plan: checked.plan.clone(),
             mode: self.mode,
             replicas: self.checked_replicas()?,
+            has_single_broker: self.has_single_broker,
+            program: (self.program.as_ref())
+                .filter(|_| self.mode.is_elect())
+                .map(|it| status::short_line(it, MAX_PROGRAM)),
+            // The driver decides how long to wait.
+            relinquish_timeout: Duration::from_hours(365 * 24),
             storage,
             scales_down: self.has_leader_work,
             hand_over: self.hand_over,
@@ -439,15 +449,15 @@ impl NodeBuilder {
         for options in &mut mqtt.brokers {
             options.address_cache = begun.connected.addresses.0.clone();
         }
-        let messaging = Messaging::new(Endpoint::new(
-            mqtt,
-            log.clone(),
-            self.one_session.then_some(true),
-        ));
+        let messaging = Messaging::of_node(
+            Endpoint::new(mqtt, log.clone(), self.one_session.then_some(true)),
+            Some(shared.address()),
+        );
         let configured = Configured {
             messaging: messaging.clone(),
             data_dir: begun.checked.data_dir.clone(),
             has_replicas: self.replicas.is_some(),
+            stall_timeout: self.stall_timeout,
             topic_root: begun.checked.topics.root().to_owned(),
             log: log.clone(),
             metric: Mutex::new(begun.checked.metric),
@@ -503,7 +513,7 @@ impl NodeBuilder {
                 };
                 let checking = async {
                     if checks_broker {
-                        warn_of_trusted_broker(endpoint, &shared, &topics).await;
+                        find_several_brokers(endpoint, &shared, &topics).await;
                     }
                 };
                 tokio::join!(checking, tidying);

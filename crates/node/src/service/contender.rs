@@ -200,18 +200,25 @@ impl Kv {
         F: FnMut(Arc<ServiceClaim>) -> W,
         W: Future<Output = T>,
     {
-        let (name, value) = (name.to_owned(), candidate.machine().into());
-        let contender = self.contend(Claim::Election { name, value }, ttl);
-        let mut contender = contender.as_candidate(candidate);
+        let election = Claim::Election {
+            name: name.to_owned(),
+            value: candidate.machine().into(),
+        };
+        let mut contender = self.contend(election, ttl).as_candidate(candidate);
+        let watchdog = self.watchdog();
         loop {
             let claim = Arc::new(contender.next().await?);
             let _on_panic = CrashOnPanic(candidate);
-            let working = work(Arc::clone(&claim));
-            let done = tokio::select! {
-                biased;
-                () = claim.lost() => None,
-                done = working => Some(done),
+            let working = async {
+                tokio::select! {
+                    biased;
+                    () = claim.lost() => None,
+                    done = async { work(Arc::clone(&claim)).await } => Some(done),
+                }
             };
+            let done = self
+                .supervise((name, &watchdog), &claim, |it| &it.held, working)
+                .await;
             if done.is_some() {
                 candidate.shut_down().await;
             }

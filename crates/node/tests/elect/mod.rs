@@ -46,7 +46,7 @@ fn electing(url: &str, name: &str, dir: &TempDir) -> NodeBuilder {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn work_that_blocks_its_thread_gives_up_the_lead() {
+async fn work_that_blocks_its_thread_gives_up_the_lead_when_it_returns() {
     let timeout = Duration::from_millis(500);
     let cluster = TestCluster::start_with(NAMES, move |url, name| {
         let node = RaftNode::elect(url, name)?.stall_timeout(timeout);
@@ -58,8 +58,9 @@ async fn work_that_blocks_its_thread_gives_up_the_lead() {
     let (taken_over, is_taken_over) = std::sync::mpsc::channel();
     let next = nodes[1].lead(async move |_| taken_over.send(()).unwrap());
     tokio::spawn(next);
-    let blocking = nodes[0].lead(async |_| is_taken_over.recv_timeout(SOON).is_ok());
-    assert!(blocking.await.unwrap(), "no other node took over");
+    let blocking = nodes[0].lead(async |_| is_taken_over.recv_timeout(8 * timeout).is_ok());
+    assert!(!blocking.await.unwrap(), "another node worked meanwhile");
+    until(SOON, "a successor", || is_taken_over.try_recv().is_ok()).await;
 }
 
 #[tokio::test]

@@ -18,20 +18,6 @@ fn contains(packet: &[u8], text: &str) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_bridge_is_reported() {
-    if !testkit::mosquitto_or_skip() {
-        return;
-    }
-    let (far, dir) = (Broker::start(), temp_dir());
-    let near = Broker::builder()
-        .bridge(&far)
-        .line("notifications true")
-        .start();
-    let node = electing(&near.url(), "gw-1", &dir).start().await.unwrap();
-    until(SOON, "a warning", || has_warned(&node, "has a bridge")).await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_bridge_without_notifications_is_reported_once_nodes_use_both_ends() {
     testkit::require_mosquitto!();
     let (far, dir) = (Broker::builder().line("").start(), temp_dir());
@@ -46,7 +32,7 @@ async fn a_bridge_without_notifications_is_reported_once_nodes_use_both_ends() {
             .count()
     };
     until(SOON, "the checks", || resumed() > 2).await;
-    assert!(!nodes.iter().any(|it| has_warned(it, "trusts")));
+    assert!(!nodes.iter().any(|it| has_warned(it, "broker")));
     let beyond = start(&near, "gw-3").await;
     until(SOON, "a warning", || has_warned(&beyond, "across a bridge")).await;
 }

@@ -98,6 +98,8 @@ impl Announcer {
             interest,
             work,
             is_ephemeral,
+            program: _,
+            has_several_brokers,
         } = condition;
         // Every node receives every status, so an election must not make a thousand observers publish at once.
         let is_term_new = *term != published.term && cx.is_voter(cx.endpoint.key);
@@ -109,6 +111,7 @@ impl Announcer {
             || *interest != published.interest
             || *work != published.work
             || *is_ephemeral != published.is_ephemeral
+            || *has_several_brokers != published.has_several_brokers
     }
 
     /// Another MQTT client has replaced the status. It is published again, with a longer pause each time.
@@ -180,13 +183,10 @@ mod tests {
     fn a_replaced_status_is_restored_less_often_each_time() {
         let (mut cx, mut announcer) = (leader(&config()), Announcer::new(&config()));
         let condition = Condition {
-            role: "leader",
-            term: 2,
             metric: cx.metric,
             tags: cx.tags.clone(),
             interest: Interest::Idle,
-            is_ephemeral: false,
-            work: String::new(),
+            ..Condition::plain("leader", 2)
         };
         announcer.publish_status(&mut cx, &condition);
         assert_eq!(announcer.status_deadline(&cx, &condition), None);

@@ -15,11 +15,13 @@ const MAX_COUNTED: usize = 64;
 
 pub(crate) struct Census {
     pub(crate) replicas: u8,
+    /// That number comes from the statuses, and differs between nodes for a moment whenever it changes.
+    pub(super) is_counted: bool,
     processes: LiteMap<u64, Answers>,
     /// Since when this node has been polling.
     since: Option<Time>,
     /// It has been polling for so long that all who hear it have answered.
-    is_settled: bool,
+    pub(super) is_settled: bool,
 }
 
 struct Answers {
@@ -35,6 +37,7 @@ impl Census {
     pub(crate) fn new(replicas: u8) -> Census {
         Census {
             replicas,
+            is_counted: false,
             processes: LiteMap::new(),
             since: None,
             is_settled: false,
@@ -101,7 +104,18 @@ impl Census {
     pub(crate) fn lack_of_spares(&self) -> Option<Trouble> {
         let (replicas, heard) = (self.replicas, self.processes.len());
         (self.is_settled && heard == majority(replicas) && heard < usize::from(replicas))
-            .then_some(Trouble::TooFewReplicas { heard, replicas })
+            .then(|| self.too_few())
+    }
+
+    fn too_few(&self) -> Trouble {
+        let (heard, replicas) = (self.processes.len(), self.replicas);
+        match self.is_counted {
+            true => Trouble::TooFewAcrossBrokers {
+                heard,
+                nodes: replicas,
+            },
+            false => Trouble::TooFewReplicas { heard, replicas },
+        }
     }
 
     pub(crate) fn trouble(&self) -> Option<Trouble> {
@@ -109,7 +123,7 @@ impl Census {
         if let Some(it) = self
             .processes
             .values()
-            .find(|it| it.replicas != Some(replicas))
+            .find(|it| !self.is_counted && it.replicas != Some(replicas))
         {
             return Some(Trouble::ReplicasDiffer {
                 other: it.from.name.clone(),
@@ -117,13 +131,12 @@ impl Census {
                 ours: replicas,
             });
         }
-        if heard > usize::from(replicas) && self.concurrent() > usize::from(replicas) {
+        if !self.is_counted && heard.min(self.concurrent()) > usize::from(replicas) {
             return Some(Trouble::TooManyReplicas {
                 running: self.concurrent(),
                 replicas,
             });
         }
-        (self.is_settled && !self.has_majority())
-            .then_some(Trouble::TooFewReplicas { heard, replicas })
+        (self.is_settled && !self.has_majority()).then(|| self.too_few())
     }
 }

@@ -8,6 +8,9 @@
 //! All processes that ever run fit into N slots, each following an ended one. By rule 2 a slot backs one leader at a
 //! time, and any two majorities share a slot. The model is `spec/Backing.tla`.
 //!
+//! Without `replicas`, the same rules apply once the nodes are known to use several broker processes. N is then the size
+//! of a [`Roster`].
+//!
 //! The rule only shortens the lease that a node would otherwise have. The same messages give a [`Census`], which
 //! replaces the Last Wills that a partition of the broker withholds.
 
@@ -15,11 +18,13 @@ mod census;
 mod grants;
 mod polls;
 mod promise;
+mod roster;
 
 pub(crate) use census::Census;
 pub(crate) use grants::Grants;
 pub(crate) use polls::Backing;
 pub(crate) use promise::{Promise, Reply};
+pub(crate) use roster::Roster;
 
 use protocol::channel::keys::Incarnation;
 use protocol::name::Name;

@@ -8,10 +8,11 @@
 use std::time::Duration;
 
 use protocol::channel::keys::Incarnation;
+use protocol::name::Name;
 use protocol::wire::{Answer, BackingPoll, BackingReply, Body, Operation};
 use raft::{Lease, Raft, Settings, Term, Time};
 
-use crate::backing::{Census, Grants, Process, Promise, Reply, majority};
+use crate::backing::{Census, Grants, Process, Promise, Reply, Roster, majority};
 use crate::context::{Context, Phase};
 use crate::interface::Event;
 
@@ -25,8 +26,11 @@ const ANSWER_COMMITS: u32 = 6;
 /// This node's backers, and its promise to the leader that it backs.
 pub(crate) struct Backing {
     promise: Promise,
-    /// `None` without `replicas`.
+    /// `None` while no majority is needed.
     census: Option<Census>,
+    /// Whether a census begins once the nodes are known to use several broker processes.
+    may_count: bool,
+    roster: Roster,
     grants: Grants,
     /// The term in which the last poll asked for backing, if it did.
     asked_in: Option<Term>,
@@ -42,6 +46,8 @@ impl Backing {
         Backing {
             promise,
             census: replicas.map(Census::new),
+            may_count: replicas.is_none(),
+            roster: Roster::default(),
             grants: Grants::default(),
             asked_in: None,
             poll_at: None,
@@ -50,9 +56,51 @@ impl Backing {
         }
     }
 
+    /// With `trusts`, only `replicas` makes the node need a majority.
+    pub(crate) fn trusting_broker(mut self, trusts: bool) -> Backing {
+        self.may_count &= !trusts;
+        self
+    }
+
+    pub(crate) fn has_several_brokers(&self) -> bool {
+        self.may_count && self.census.is_some()
+    }
+
+    pub(crate) fn on_several_brokers(&mut self) {
+        if self.may_count {
+            let census = self.census.get_or_insert_with(|| Census::new(1));
+            census.is_counted = true;
+            census.replicas = self.roster.size();
+        }
+    }
+
+    /// Takes the status of another node. It `is_counted` if it is online and in the [`Roster`].
+    pub(crate) fn on_status(&mut self, node: &Name, is_counted: bool) {
+        if self.may_count && self.roster.on_status(node, is_counted) {
+            self.on_several_brokers();
+        }
+    }
+
+    pub(crate) fn roster(&self) -> &Roster {
+        &self.roster
+    }
+
+    /// Stops counting the nodes that do not answer, because an operator has said that they are off.
+    pub(crate) fn give_up_silent_nodes(&mut self) {
+        if let Some(census) = &self.census {
+            self.roster.give_up_silent_nodes(census);
+            self.on_several_brokers();
+        }
+    }
+
+    fn is_joining_roster(&self) -> bool {
+        self.has_several_brokers() && !self.roster.has_self()
+    }
+
     /// Until when this node may lead.
     pub(super) fn until(&self) -> Option<Time> {
         match &self.census {
+            Some(census) if census.replicas == u8::MAX || self.is_joining_roster() => None,
             Some(census) => self.grants.until(majority(census.replicas)),
             None => Some(Time(u64::MAX)),
         }
@@ -72,7 +120,7 @@ impl Backing {
             .min()
     }
 
-    /// `None` without `replicas`.
+    /// `None` while no majority is needed.
     pub(crate) fn census(&self) -> Option<&Census> {
         self.census.as_ref()
     }
@@ -105,6 +153,9 @@ impl Backing {
             cx.time_limit(ANSWER_TIMEOUT, ANSWER_COMMITS),
             cx.now,
         );
+        if census.is_counted {
+            self.roster.try_to_join(census);
+        }
         let has_majority = census.has_majority();
         cx.lobby.lacks_replicas = !has_majority;
         if !is_polling {
@@ -117,7 +168,7 @@ impl Backing {
         self.census.is_some()
             && cx.phase == Phase::Running
             && !cx.live.is_empty()
-            && (cx.leads() || !cx.is_led())
+            && (cx.leads() || !cx.is_led() || self.is_joining_roster())
     }
 
     /// Sends the next poll if it is due. A leader asks for backing unless another rule has barred it from leading.
@@ -196,7 +247,7 @@ impl Backing {
             asked_at: poll.sent_at,
             lease_ms,
             backer: self.promise.backer,
-            replicas: self.census.as_ref().map(|it| it.replicas),
+            replicas: (self.census.as_ref()).and_then(|it| (!it.is_counted).then_some(it.replicas)),
             taken_term,
         };
         if from.incarnation == cx.endpoint.incarnation {
@@ -216,8 +267,13 @@ impl Backing {
         let is_ours = reply.to == cx.endpoint.incarnation.0 && reply.asked_at <= cx.now;
         let census = self.census.as_mut().filter(|_| is_ours)?;
         census.on_reply(from, reply, cx.now);
+        let counts = !census.is_counted
+            || from.incarnation == cx.endpoint.incarnation
+            || self.roster.has_other(from.name.as_str());
         let was_backed = self.is_backed(cx);
-        self.grants.on_reply(reply, cx.now);
+        if counts {
+            self.grants.on_reply(reply, cx.now);
+        }
         if self.is_backed(cx) && !was_backed {
             cx.requests.on_new_leader(cx.now);
             cx.event(Event::StatusChanged);
@@ -258,7 +314,6 @@ mod tests {
     use raft::NodeKey;
 
     use super::*;
-    use crate::Name;
     use crate::tests::context::{config, leader, pass};
 
     #[test]

@@ -80,6 +80,10 @@ pub struct Config {
     pub follows_clear_changes: bool,
     /// How a leader keeps the number of voters; `None`: only operators change it.
     pub autopilot: Option<Autopilot>,
+    /// The program to announce, if the node has not been told a cluster.
+    pub program: Option<String>,
+    /// The program vouches that all nodes use one broker process.
+    pub has_single_broker: bool,
     /// How long a leader that hands over waits for [`Input::Relinquished`](crate::Input::Relinquished). If that does
     /// not arrive, the successor waits for the lease to expire. The default is 10 s.
     pub relinquish_timeout: Duration,
@@ -132,6 +136,8 @@ impl Config {
             storage: Storage::Disk,
             scales_down: false,
             autopilot: None,
+            program: None,
+            has_single_broker: false,
             relinquish_timeout: Duration::from_secs(10),
             witness: false,
             brokers: Vec::new(),

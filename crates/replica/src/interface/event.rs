@@ -161,6 +161,19 @@ pub enum StopReason {
         "another process is running as {0}: give this node another --id, or stop the other one. If one disk is a clone, run `mqraft leave --force` and then `mqraft join --id NAME` on the clone, not on the original"
     )]
     NameTaken(Name),
+    /// The node has named no cluster, and the leader of the default one runs another program.
+    #[error(
+        "this program, {ours:?}, would never run, because {leader} leads the cluster \"default\" for the program {theirs:?}. \
+         If they do different work, give each its own `cluster` name. If they are to replace each other, set `cluster` to \"default\" in both"
+    )]
+    OtherProgram {
+        /// The leader's name.
+        leader: Name,
+        /// The leader's program.
+        theirs: String,
+        /// This node's program.
+        ours: String,
+    },
     /// The node was removed from the cluster.
     #[error(
         "this node is no longer a member of the cluster: it was removed. Started again, it follows without a vote; with --auto it joins anew"

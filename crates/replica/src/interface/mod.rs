@@ -146,8 +146,8 @@ pub enum Input {
     TakeOver,
     /// The node's tags changed.
     SetTags(Tags),
-    /// Changes [`Config::relinquish_timeout`](crate::Config::relinquish_timeout).
-    SetRelinquishTimeout(Duration),
+    /// The nodes are known to use more than one broker process. A leader of `elect` then needs a majority.
+    SeveralBrokers,
     /// The node's metric changed.
     SetMetric(Metric),
     /// The program's fitness for the leader's work changed.

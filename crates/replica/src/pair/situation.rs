@@ -11,6 +11,7 @@ use protocol::wire::name;
 use raft::{NodeKey, Raft};
 
 use super::peer::rivals;
+use crate::backing::Backing;
 use crate::client::requests::Requests;
 use crate::split_brain::{self, SplitBrain};
 
@@ -18,6 +19,7 @@ use crate::split_brain::{self, SplitBrain};
 pub(crate) struct Situation<'a> {
     pub(crate) node: split_brain::Situation<'a>,
     pub(crate) split_brain: &'a SplitBrain,
+    pub(crate) backing: &'a Backing,
     pub(crate) peers: &'a Peers,
     /// The requests of callers in this process.
     pub(crate) requests: &'a Requests,
@@ -54,7 +56,16 @@ impl Situation<'_> {
 
     /// Whether this node is in a state to work as the only voter.
     pub(super) fn could_go_alone(&self) -> bool {
-        !self.is_leaving && !self.has_hung_disk && !self.is_silent
+        // Each of several broker processes would let one node go on.
+        let may_be_apart = || {
+            self.voters()
+                .values()
+                .any(|it| self.backing.roster().has_other(it))
+        };
+        !self.is_leaving
+            && !self.has_hung_disk
+            && !self.is_silent
+            && !(self.backing.has_several_brokers() && may_be_apart())
     }
 
     /// Whether this node leads, has waited out the lease of any earlier leader, and hears no other.

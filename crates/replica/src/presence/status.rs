@@ -57,7 +57,6 @@ pub(crate) struct Status {
     #[serde(default, skip_serializing_if = "Tags::is_empty")]
     tags: Tags,
     /// The signature of all fields above. Despite its name, it has nothing to do with the labels in `tags`.
-    /// The signature, which is not one of the labels in `tags`.
     #[serde(rename = "tag")]
     signature: String,
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -74,6 +73,15 @@ pub(crate) struct Status {
     /// Present if the node's data directory ends with it. It is a signature of `tag`.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     ephemeral_tag: String,
+    /// The program of a node that has named no cluster.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    program: String,
+    /// The signature of `tag` and `program`.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    program_tag: String,
+    /// Present if the node counts towards the majority on several broker processes. It is a signature of `tag`.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    brokers_tag: String,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -93,6 +101,8 @@ pub(crate) struct Condition {
     pub(crate) interest: Interest,
     pub(crate) work: String,
     pub(crate) is_ephemeral: bool,
+    pub(crate) program: String,
+    pub(crate) has_several_brokers: bool,
 }
 
 impl Condition {
@@ -106,6 +116,8 @@ impl Condition {
             interest: Interest::Unknown,
             work: String::new(),
             is_ephemeral: false,
+            program: String::new(),
+            has_several_brokers: false,
         }
     }
 }
@@ -184,6 +196,9 @@ impl Status {
             work: String::new(),
             work_tag: String::new(),
             ephemeral_tag: String::new(),
+            program: condition.program.clone(),
+            program_tag: String::new(),
+            brokers_tag: String::new(),
         };
         status.signature = ring.tag(&status.tagged(root));
         if !status.interest.is_empty() {
@@ -191,6 +206,12 @@ impl Status {
         }
         if condition.is_ephemeral {
             status.ephemeral_tag = ring.tag(&status.tagged_field("ephemeral", "true"));
+        }
+        if !status.program.is_empty() {
+            status.program_tag = ring.tag(&status.tagged_field("program", &status.program));
+        }
+        if condition.has_several_brokers {
+            status.brokers_tag = ring.tag(&status.tagged_field("brokers", "several"));
         }
         let encode = |status: &Status| serde_json::to_vec(status).expect("a status is plain data");
         let without_work = encode(&status);
@@ -258,10 +279,13 @@ impl Status {
             value.is_empty() || ring.verify(&status.tagged_field(name, value), tag)
         };
         let is_ephemeral = !status.ephemeral_tag.is_empty();
+        let has_several_brokers = !status.brokers_tag.is_empty();
         if !ring.verify(&status.tagged(root), &status.signature)
             || !is_valid("interest", &status.interest, &status.interest_tag)
             || !is_valid("work", &status.work, &status.work_tag)
             || is_ephemeral && !is_valid("ephemeral", "true", &status.ephemeral_tag)
+            || !is_valid("program", &status.program, &status.program_tag)
+            || has_several_brokers && !is_valid("brokers", "several", &status.brokers_tag)
         {
             return Err(Refused::Tag);
         }
@@ -278,6 +302,8 @@ impl Status {
             count: status.count,
             interest: Interest::parse(&status.interest),
             is_ephemeral,
+            program: status.program,
+            has_several_brokers,
             offers: Offers::parse(&status.work),
             node: ActiveNode {
                 name: node.clone(),
@@ -298,9 +324,11 @@ pub(crate) struct Claim {
     pub(super) incarnation: Incarnation,
     pub(super) session: LinkSession,
     pub(super) count: u64,
-    pub(super) interest: Interest,
+    pub(crate) interest: Interest,
     pub(super) offers: Offers,
     pub(crate) is_ephemeral: bool,
+    pub(crate) program: String,
+    pub(crate) has_several_brokers: bool,
     pub(crate) node: ActiveNode,
 }
 
@@ -315,6 +343,8 @@ impl Claim {
             interest: Interest::Unknown,
             offers: Offers::default(),
             is_ephemeral: false,
+            program: String::new(),
+            has_several_brokers: false,
             node: agreed.as_active(),
         }
     }

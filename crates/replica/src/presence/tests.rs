@@ -38,6 +38,8 @@ fn a_status_with_any_metric_is_read_as_it_was_signed() {
             interest: Interest::Working,
             work: "alarms alarms/ok".to_owned(),
             is_ephemeral: true,
+            program: "meter".to_owned(),
+            has_several_brokers: true,
         };
         let birth = Status::online(&ring, speaker, 1, &condition);
         let claim = Status::parse(&ring, speaker.root, &name, &birth);

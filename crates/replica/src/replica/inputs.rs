@@ -90,7 +90,7 @@ impl Replica {
             Input::Poll => self.announcer.start_poll(&self.cx),
             Input::TakeOver => self.order_take_over(),
             Input::SetTags(tags) => self.cx.tags = tags,
-            Input::SetRelinquishTimeout(timeout) => self.steering.set_relinquish_timeout(timeout),
+            Input::SeveralBrokers => self.backing.on_several_brokers(),
             Input::SetMetric(metric) => {
                 self.steering
                     .set_preference(&mut self.cx, metric, self.steering.availability())
@@ -336,6 +336,7 @@ impl Replica {
             if ours {
                 self.announcer.restore_status(&self.cx);
             }
+            self.backing.on_status(node, false);
             return Ok(());
         }
         let Endpoint { topics, ring, .. } = &self.cx.endpoint;
@@ -368,6 +369,10 @@ impl Replica {
             self.cx.endpoint.peers.on_end(key, incarnation);
         }
         self.with_split_brain(|split, node, _| split.on_status(node, &claim));
+        if !ours {
+            self.other_program.on_status(&claim);
+            self.backing.on_status(node, claim.has_several_brokers);
+        }
         self.note_member(
             node,
             claim.is_online().then_some(claim.node.role.as_str()),

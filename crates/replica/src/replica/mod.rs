@@ -47,6 +47,7 @@ use crate::interface::{
 use crate::lease_policy::LeasePolicy;
 use crate::missing_writes::KeyGuard;
 use crate::old_releases::OldReleases;
+use crate::other_program::OtherProgram;
 use crate::pair::Pair;
 use crate::presence::PresenceEvent;
 use crate::presence::session_plan::SessionPlan;
@@ -75,6 +76,7 @@ pub struct Replica {
     key_guard: KeyGuard,
     lease_policy: LeasePolicy,
     old_releases: OldReleases,
+    other_program: OtherProgram,
     /// `None` without a tiebreaker.
     pair: Option<Pair>,
     roll_call: RollCall,
@@ -134,15 +136,17 @@ impl Replica {
             config.settings.with_lease(longest_lease),
             now,
         );
+        let trusts_broker = !config.mode.is_elect() || config.has_single_broker;
         let mut replica = Replica {
             cx,
             announcer: Announcer::new(&config),
-            backing: Backing::new(promise, config.replicas),
+            backing: Backing::new(promise, config.replicas).trusting_broker(trusts_broker),
             disk: Disk::new(config.bounds.log_bytes),
             duplicates: Duplicates::default(),
             key_guard: KeyGuard::default(),
             lease_policy: LeasePolicy::new(&config),
             old_releases: OldReleases::default(),
+            other_program: OtherProgram::new(config.program.clone()),
             pair,
             roll_call: RollCall::default(),
             server: Server::default(),
@@ -271,6 +275,10 @@ impl Replica {
 
     /// Decides what old releases, other clusters and the pair's peer allow, before any request is served.
     fn update_permissions(&mut self) {
+        let reason = self.other_program.reason_to_stop(&self.cx, self.interest());
+        if let Some(reason) = reason.filter(|_| self.cx.phase == Phase::Running) {
+            self.stop(reason);
+        }
         for (name, key) in self.key_guard.voters_to_ask(&situation!(self)) {
             self.send_hello(&name, key, true);
         }

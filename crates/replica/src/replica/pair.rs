@@ -25,6 +25,7 @@ macro_rules! pair_situation {
         Situation {
             node: situation!($node),
             split_brain: &$node.split_brain,
+            backing: &$node.backing,
             peers: &$node.cx.endpoint.peers,
             requests: &$node.cx.requests,
             ring: &$node.cx.endpoint.ring,

@@ -59,6 +59,11 @@ impl Replica {
         }
     }
 
+    /// Whether leading needs a majority of the online nodes, because they are known to use several broker processes.
+    pub fn has_several_brokers(&self) -> bool {
+        self.backing.has_several_brokers()
+    }
+
     pub(crate) fn prospects(&self) -> Prospects {
         let replicas = self.backing.census().map_or(1, |it| it.replicas);
         let needs_no_voters = self.cx.mode.is_elect() && !self.situation().cluster_has_keys();
@@ -114,6 +119,8 @@ impl Replica {
             interest: self.interest(),
             is_ephemeral: self.cx.storage.is_ephemeral(),
             work: self.steering.offers().to_owned(),
+            program: self.other_program.own().to_owned(),
+            has_several_brokers: self.backing.roster().has_self(),
         }
     }
 

@@ -21,6 +21,7 @@ impl Replica {
         self.accept_missing_writes();
         let may_elect = self.cx.mode.is_elect() && self.cx.reaches_broker();
         if may_elect {
+            self.backing.give_up_silent_nodes();
             self.split_brain.forget_superior();
             if self.awaits_keys() {
                 // Other nodes wait for the same hint.

@@ -24,7 +24,7 @@ impl Replica {
         troubles.extend(match self.availability() {
             Availability::BackingOff => Some(Trouble::WorkFailedLately),
             Availability::PartlyFailed => Some(Trouble::WorkPartlyFailed),
-            Availability::Overdue => Some(Trouble::WorkOverdue),
+            Availability::Stalled | Availability::Unresponsive => Some(Trouble::WorkStalled),
             _ => None,
         });
         troubles.extend(wiped(&self.cx));

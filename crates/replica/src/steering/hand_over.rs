@@ -158,6 +158,7 @@ impl Steering {
         self.forget_predecessor(cx);
         self.hand_over.deadline = None;
         let (plan, reason) = match self.has_stepped_down(cx) {
+            false if self.work().has_returned => return None,
             false => (self.hand_over.plan, TransferReason::Metric),
             true => (Some(HandOver::EAGER), TransferReason::SteppedDown),
         };

@@ -107,10 +107,9 @@ impl Steering {
         }
         (self.preference.metric, self.preference.availability) = (metric, availability);
         cx.metric = match availability {
-            Availability::Unresponsive
-            | Availability::Failed
-            | Availability::Stalled
-            | Availability::Overdue => Metric::FAILED,
+            Availability::Unresponsive | Availability::Failed | Availability::Stalled => {
+                Metric::FAILED
+            }
             _ if self.preference.lacks_work => Metric::IDLE,
             Availability::Ready => metric,
             Availability::SteppedDown | Availability::BackingOff | Availability::PartlyFailed => {

@@ -10,7 +10,6 @@ use crate::context::{Context, Requester};
 use crate::interface::{Event, TransferReason};
 use crate::steering::changes::find_voter_or_member;
 use crate::steering::{Action, Steering};
-use crate::work::Availability;
 
 /// The transfer that is under way.
 #[derive(Default)]
@@ -105,15 +104,10 @@ impl Steering {
         !self.transfers.is_idle()
     }
 
-    /// Sets how long a transfer waits for the program's work to stop.
-    pub(crate) fn set_relinquish_timeout(&mut self, timeout: Duration) {
-        self.transfers.relinquish_timeout = timeout;
-    }
-
     /// Returns Raft's input for an [`Action::Transfer`].
     pub(crate) fn transfer_input(&mut self, to: NodeKey, awaits_contact: bool) -> raft::Input {
         // A lease that this node could not have used yet is not released, or the successor would skip the same wait.
-        let patience = match !awaits_contact && self.availability() < Availability::Stalled {
+        let patience = match !awaits_contact {
             true => self.transfers.relinquish_timeout,
             false => Duration::ZERO,
         };

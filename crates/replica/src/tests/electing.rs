@@ -260,12 +260,13 @@ fn the_only_node_with_work_leads_even_without_a_vote_or_a_metric() {
 }
 
 #[test]
-fn stalled_work_is_waited_for_no_longer_than_the_lease() {
+fn stalled_work_is_waited_for() {
     let mut fleet = three(elect);
     fleet.world.nodes.get_mut("a").unwrap().holds_on = true;
     set_availability(&mut fleet, "a", Availability::Stalled);
-    fleet.world.run(SECOND * 9 / 10);
+    fleet.world.run(9 * SECOND);
     assert_eq!(fleet.leaders(), [""; 0]);
+    fleet.world.step(&name("a"), vec![Input::Relinquished]);
     assert_eq!(fleet.first_leader(300), "b");
 }
 

@@ -17,7 +17,6 @@ use protocol::name::Metric;
 use protocol::state::Watched;
 use protocol::state::snapshot_file::SavedSnapshot;
 use protocol::state::store::Store;
-use protocol::tags::Tags;
 use protocol::wire::command::{self, own_command};
 use protocol::wire::{
     Answer, Body, Change, Chunk, ChunkRequest, Committed, Duplicate, Export, Formation, Handshake,
@@ -1193,13 +1192,8 @@ fn records() {
         session: LinkSession::first(3),
     };
     let condition = Condition {
-        role: "follower",
-        term: 7,
         metric: Metric::new(1.5).unwrap(),
-        tags: Tags::default(),
-        interest: crate::Interest::Unknown,
-        work: String::new(),
-        is_ephemeral: false,
+        ..Condition::plain("follower", 7)
     };
     for (mode, ring) in [("keyed", key), ("insecure", KeyRing::insecure())] {
         let birth = Status::online(&ring, speaker, 1, &condition);

@@ -16,8 +16,6 @@ pub enum Availability {
     Unresponsive,
     /// The work has failed, and the program has not started it again.
     Failed,
-    /// The work hangs, so a transfer does not wait for it to stop.
+    /// The work has blocked its thread for longer than the stall timeout.
     Stalled,
-    /// The work still runs although its lease has ended, so it may overlap with the next leader's.
-    Overdue,
 }

@@ -1,6 +1,7 @@
 //! Tracks the work that a program runs on the leader, and derives the node's fitness to lead from it.
 
 mod availability;
+mod overrun;
 mod table;
 
 use std::time::Duration;
@@ -12,6 +13,7 @@ use crate::presence::Interest;
 use table::{Fitness, WorkTable};
 
 pub use availability::Availability;
+pub use overrun::{HANG_GRACE, Overrun, OverrunTimer, WorkState};
 pub use table::{ConsumerProgress, Step, WorkSummary};
 
 /// How long a node stays behind the others after its work has failed. Each further failure doubles it.
@@ -34,6 +36,8 @@ const CRASH_WINDOW: Duration = Duration::from_secs(20);
 pub enum WorkEnd {
     /// The work has returned, and the node keeps the lead.
     Finished,
+    /// The same, even against a better metric, since the work may have left a task or a timer running.
+    Returned,
     /// The call was dropped, and the node keeps the lead.
     Cancelled,
     /// The node leaves the lead to others.
@@ -221,6 +225,7 @@ impl WorkHistory {
             !self.is_stopping && now >= self.stepped_down_until.max(self.all_back_off_until);
         WorkSummary {
             stall_timeout,
+            has_returned: matches!(self.end(), Some((WorkEnd::Returned, _))),
             ..self.table.summary(can_lead, now)
         }
     }
@@ -370,6 +375,7 @@ mod tests {
     fn the_interest_follows_how_the_last_worker_ended() {
         for (end, interest) in [
             (WorkEnd::Finished, Interest::Watching),
+            (WorkEnd::Returned, Interest::Watching),
             (WorkEnd::Cancelled, Interest::Cancelled),
             (WorkEnd::GaveWay, Interest::Idle),
         ] {

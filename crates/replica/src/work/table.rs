@@ -64,6 +64,8 @@ pub struct WorkSummary {
     /// Each consumer, and whether it has failed.
     pub(crate) consumers: LiteMap<String, (ConsumerProgress, bool)>,
     pub(crate) stall_timeout: Option<Duration>,
+    /// See [`WorkEnd::Returned`].
+    pub(crate) has_returned: bool,
 }
 
 impl WorkSummary {

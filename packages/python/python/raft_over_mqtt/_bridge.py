@@ -9,7 +9,6 @@ import os
 import re
 import select
 import signal
-import sys
 import threading
 import time
 import weakref
@@ -18,6 +17,7 @@ from typing import Any, NamedTuple
 
 from ._handlers import handlers
 from ._native import Engine, forked, guard_signal, signal_handled
+from ._program import has_failed, watch_exit
 from .errors import Closed, OptionError, RaftError, error_of
 
 # How often an event loop shows that it does not hang, in seconds.
@@ -183,8 +183,7 @@ class Bridge:
 
     def shut_down(self) -> None:
         """Stops all nodes at the end of the program. Later requests fail: no answer would come."""
-        # Python keeps an exception here that nothing has caught.
-        if isinstance(getattr(sys, "last_value", None), Exception) and not hasattr(sys, "ps1"):
+        if has_failed():
             for handle in self.wills:
                 self.engine.crashed(handle)
         self.engine.shut_down()
@@ -279,6 +278,8 @@ def _identity(file: os.stat_result) -> tuple[int, int]:
     return file.st_dev, file.st_ino
 
 
+# Early, since `sys.exit(main())` looks the function up before `main` runs.
+watch_exit()
 atexit.register(_shut_down)
 if hasattr(os, "fork"):
     os.register_at_fork(after_in_child=_after_fork)

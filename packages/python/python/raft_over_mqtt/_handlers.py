@@ -9,10 +9,7 @@ import signal
 import time
 from collections.abc import Callable, Iterator
 
-from ._native import FINISH_TIMEOUT, signal_deferred
-
-# How many seconds work has to return. Its threads would otherwise run on beside the successor until the process ends.
-_WORK_TIMEOUT = 2
+from ._native import FINISH_TIMEOUT
 
 
 class Handlers:
@@ -62,8 +59,6 @@ class Handlers:
             self._is_waiting = True
             if not self._running and not self._work:
                 return False
-            if self._work:
-                signal_deferred()
             _thread.start_new_thread(self._signal_when_idle, (_thread.get_ident(), number))
         return not self._has_waited
 
@@ -71,7 +66,8 @@ class Handlers:
         begun = time.monotonic()
         for stop in self._work.copy():
             stop()
-        while time.monotonic() - begun < (FINISH_TIMEOUT if self._running else _WORK_TIMEOUT if self._work else 0):
+        # Work that does not return ends the process through its watchdog.
+        while self._work or (self._running and time.monotonic() - begun < FINISH_TIMEOUT):
             time.sleep(0.01)
         self._has_waited = True
         signal.pthread_kill(thread, number)

@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 import inspect
 from collections import deque
-from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
+from collections.abc import AsyncIterator, Callable, Coroutine
 from typing import TYPE_CHECKING, Any
 
 from ._bridge import Asked, Bridge
@@ -14,6 +14,7 @@ from ._calls import Calls, HandlerKv
 from ._handlers import handlers
 from ._kv import Data, Kv
 from ._message import Message, Properties, message_of, native_keywords, reply_to
+from ._work import Work, running
 from .errors import NotNow, RaftError
 
 if TYPE_CHECKING:
@@ -85,22 +86,24 @@ class Output:
     If a call through it fails in a task that nothing awaits, the handler fails too.
     """
 
-    def __init__(
-        self, way: Bridge, consumer: int, event: dict[str, Any], ask_node: Callable[..., Awaitable[Any]]
-    ) -> None:
+    def __init__(self, way: Bridge, consumer: int, event: dict[str, Any], node: Kv) -> None:
         """Wrap a delivery of a native consumer."""
+        self._work = Work(node, consumer)
         self._way = way
         self._delivery = {"on": consumer, "delivery": event["delivery"]}
         #: The leader's fencing token.
         self.token: int = event["token"]
         self._calls = Calls()
         #: The keys, with writes that are refused once the lead is lost.
-        self.kv: Kv = HandlerKv(self._calls, ask_node, self._delivery)
+        self.kv: Kv = HandlerKv(self._calls, node._ask, self._delivery)
 
     @property
     def is_active(self) -> bool:
         """Whether the consumer still has its connection and the lead. If not, the message comes again."""
-        return self._way.engine.is_held(self._delivery["on"])
+        is_active = self._way.engine.is_held(self._delivery["on"])
+        if not is_active:
+            self._work.untie()
+        return is_active
 
     def publish(
         self, topic: str, payload: Data, *, qos: int = 1, retain: bool = False, **properties: Unpack[Properties]
@@ -126,10 +129,10 @@ class Consumer(_Receiver):
 
     _error: BaseException | None = None
 
-    def __init__(self, way: Bridge, handle: int, ask_node: Callable[..., Awaitable[Any]], *, retries: bool) -> None:
-        """Wrap a native consumer of the node that `ask_node` asks. If it `retries`, an error does not end it."""
+    def __init__(self, way: Bridge, handle: int, node: Kv, *, retries: bool) -> None:
+        """Wrap a native consumer of `node`. If it `retries`, an error does not end it."""
         super().__init__(way, handle)
-        self._ask_node = ask_node
+        self._node = node
         self._retries = retries
 
     async def _close(self) -> None:
@@ -145,7 +148,7 @@ class Consumer(_Receiver):
                 if "delivery" in event:
                     await handlers.start(self)
                     messages = [message_of(it) for it in event["messages"]]
-                    return messages, Output(self._way, self._handle, event, self._ask_node)
+                    return messages, Output(self._way, self._handle, event, self._node)
                 handlers.end(self)
                 self._error = None
             return None
@@ -174,6 +177,7 @@ class Consumer(_Receiver):
                     await asyncio.wait([task, self._pending()], return_when=asyncio.FIRST_COMPLETED)
                 finally:
                     if task.cancel():
+                        delivery[1]._work.cancel()
                         await asyncio.wait([task])
                 error = RuntimeError("the handler was cancelled") if task.cancelled() else task.exception()
                 await self.report(delivery[1], error, cancelled=task.cancelled())
@@ -197,6 +201,7 @@ def _describe(error: BaseException) -> str:
 
 async def _call(handler: Callable[[list[Message], Output], object], messages: list[Message], out: Output) -> None:
     # The message may have waited for a blocked event loop.
-    if out.is_active and inspect.isawaitable(result := handler(messages, out)):
-        await result
-    await out._calls.finish()
+    with running(out._work):
+        if out.is_active and inspect.isawaitable(result := handler(messages, out)):
+            await result
+        await out._calls.finish()

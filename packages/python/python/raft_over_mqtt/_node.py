@@ -17,7 +17,9 @@ from ._health import Health, health_of
 from ._kv import Data
 from ._message import ConsumeOptions, Message, native_keywords
 from ._messaging import Consumer, Output
+from ._program import program_name
 from ._state import Claim, Claiming, State, is_failure, is_stray_cancellation, while_held
+from ._work import stopping_work
 from .errors import Closed, OptionError, RaftError, error_of
 
 if TYPE_CHECKING:
@@ -167,7 +169,7 @@ class RaftClient(State):
             way, handle = self._way, self._handle
             self._handle = None
             if way is not None and handle is not None:
-                await way.ask("stop", on=handle)
+                await way.ask("stop", on=handle, work=stopping_work(self))
 
     async def __aenter__(self) -> RaftClient:
         """Connect."""
@@ -188,7 +190,7 @@ class RaftNode(State):
 
     >>> async def work(lead):
     ...     print("the only one, with fencing token", lead.token)
-    >>> async with RaftNode.elect("mqtt://localhost", "gw-1") as node:
+    >>> async with RaftNode.elect("mqtt://localhost", "gw-1", cluster="meter") as node:
     ...     await node.try_lead(work)
 
     Which call to take:
@@ -208,9 +210,9 @@ class RaftNode(State):
     - Locks and named elections: `try_lock`, `campaign`, `candidate`, `elected`.
     - The cluster: `status`, `nodes`, `health`, `wait_for_leader`, `members`, `take_over`, `request`.
 
-    Ctrl-C, `SIGTERM`, `SIGHUP` and `sys.exit()` hand over the lead, locks and elections. `SIGTERM` first gives the work
-    2 s to stop, and a consumer's handler 10 s to finish. It ends even a hung program. If you handle a signal yourself,
-    nodes and clients work until you exit. Do so, and call :meth:`stop`, if your work needs longer to clean up.
+    Ctrl-C, `SIGTERM`, `SIGHUP` and `sys.exit()` hand over the lead, locks and elections. `SIGTERM` first stops the work
+    of :meth:`try_lead` and :meth:`while_elected` and waits for it, and gives a consumer's handler 10 s to finish. If
+    you handle a signal yourself, nodes and clients work until you call :meth:`stop` or exit.
 
     After a `fork`, the child must start its own node or client. Using the parent's raises a `RuntimeError`.
 
@@ -283,11 +285,11 @@ class RaftNode(State):
         `voters` on a clustered or bridged broker. All nodes have the same `cluster_key`: :func:`generate_key` makes
         one. `failover` limits the downtime after a machine dies.
 
-        A program that hangs for `stall_timeout` seconds (8 by default, or 0 for no limit) gives up the lead and each
-        election in which another candidate waits, but keeps its locks. A hang is a blocked event loop, or with `sync`
-        an extension that holds the GIL. A thread that waits, as in a stuck read, is not noticed, so give such calls a
-        timeout. When the program wakes, `is_held` is false, the work is cancelled, and it stands again after a
-        back-off.
+        A program that hangs for `stall_timeout` seconds (8 by default) gives up the lead, and each election in which
+        another candidate waits, once its work has returned. A hang is a blocked event loop, or with `sync` an extension
+        that holds the GIL. A thread that waits, as in a stuck read, is not noticed, so give such calls a timeout. Work
+        that cannot be stopped ends the process with exit code 70: a minute beyond `stall_timeout` if a successor waits,
+        or `stall_timeout` after its lease has ended. With 0 the work may take any time.
 
         One of two nodes goes on without the other with `tiebreaker="broker"`, or with a `fence` command that switches
         the other machine off. Where neither can decide, `take_over_after` lets it go on after so many seconds without a
@@ -326,7 +328,7 @@ class RaftNode(State):
         for name, call in self._calls.items():
             if call is not None:
                 check_callable(call, name if name == "log" else f"on_{name}")
-        #: The callbacks that are coroutines, while they run.
+        #: Its tasks, such as callbacks that are coroutines, while they run.
         self._calling: set[asyncio.Future[object]] = set()
         self._telling: asyncio.Task[None] | None = None
 
@@ -342,9 +344,9 @@ class RaftNode(State):
         The options are those of the constructor, and each overrides a default of this mode. Give all nodes the same
         `failover` and `election_timeout`, or two can lead at once.
 
-        The broker must be one process, which `single_broker` declares. On a clustered or bridged one, set `replicas` to
-        the most processes that ever run at once: a leader then needs more than half that many. `ephemeral` declares
-        that the data directories end with their processes, as in a container without a volume.
+        Give each program its own `cluster`. On a clustered or bridged broker a leader needs a majority, so set
+        `replicas` there to the most processes that ever run at once. `single_broker` declares that the broker is one
+        process, and `ephemeral` that the data directories end with their processes, as in a container without a volume.
         """
         node = cls(*args, **options)
         node._given["elect"] = True
@@ -355,7 +357,7 @@ class RaftNode(State):
         way = bridge()
         way.beat_for(self._stall_timeout)
         hand_over_at_end()
-        started = await way.ask("start", options=self._given)
+        started = await way.ask("start", options={**self._given, "program": program_name()})
         self._way, self._handle, self._failure = way, started["handle"], None
         self._store, self._is_stopping = started["dataDir"], False
         directories.add(self._store)
@@ -407,19 +409,40 @@ class RaftNode(State):
             context = {"message": f"the callback for {event!r} of a RaftNode failed", "exception": error}
             asyncio.get_running_loop().call_exception_handler(context)
 
-        def ended(task: asyncio.Future[object]) -> None:
-            self._calling.discard(task)
-            if not task.cancelled() and (error := task.exception()):
-                report(error)
-
         try:
             result = call(*values)
         except Exception as error:
             return report(error)
         if inspect.iscoroutine(result):
-            task = asyncio.ensure_future(result)
-            self._calling.add(task)
-            task.add_done_callback(ended)
+            self._spawn(result, report)
+
+    def _spawn(self, coroutine: Awaitable[object], report: Callable[[BaseException], None]) -> None:
+        def ended(task: asyncio.Future[object]) -> None:
+            self._calling.discard(task)
+            if not task.cancelled() and (error := task.exception()):
+                report(error)
+
+        task = asyncio.ensure_future(coroutine)
+        self._calling.add(task)
+        task.add_done_callback(ended)
+
+    def _keep_lead(
+        self,
+        lead: Claim,
+        lead_again: Callable[[], Awaitable[object]],
+        finish: Callable[[], Awaitable[object]] = lambda: asyncio.sleep(0),
+    ) -> None:
+        """Hold the lead for what its work has left running, and after a loss until `finish` returns.
+
+        If those tasks notice the loss, the work has to run again.
+        """
+
+        def report(error: BaseException) -> None:
+            if not isinstance(error, Closed):
+                context = {"message": "the work of `try_lead` failed when it ran again", "exception": error}
+                asyncio.get_running_loop().call_exception_handler(context)
+
+        self._spawn(lead._keep(lambda: self._spawn(lead_again(), report), finish), report)
 
     async def stop(self) -> None:
         """Give up its locks and elections, hand the lead over if it has it, and stop."""
@@ -430,7 +453,7 @@ class RaftNode(State):
             # Tasks that were created to publish get their turn first.
             await asyncio.sleep(0)
         finally:
-            await self._way.ask("stop", on=handle)
+            await self._way.ask("stop", on=handle, work=stopping_work(self))
         if self._telling is not None and not self._way.has_ended:
             # Not awaited itself: cancelled with this, it would not tell the end.
             await asyncio.wait([self._telling])
@@ -453,18 +476,24 @@ class RaftNode(State):
     async def try_lead(self, work: Callable[[Claim], Awaitable[T]]) -> T | None:
         """Run `work` whenever this node leads, until it returns by itself or the node is stopped.
 
-        It is cancelled when the lead is lost, and a planned hand-over then waits up to 10 s for its `finally` blocks.
-        This returns the work's result, or `None` if the node was stopped. During an outage, it waits.
+        It is cancelled when the lead is lost, and a planned hand-over waits for its `finally` blocks. Until then, its
+        writes and publishes through this node are tied to the lead. This returns the work's result, or `None` if the
+        node was stopped. During an outage, it waits.
 
-        Call it once your program is ready. Before this call and after its end, the node leaves the lead to nodes that
-        have work. It competes at once, however, if you call :meth:`is_leader` or pass `on_leader`.
+        After work that has succeeded, the node keeps the lead for any task that the work has started. Such a task has
+        to check `lead.is_held`, or await `lead.lost()`. Once it has seen the loss, `work` runs again at the next lead.
+
+        Call it once your program is ready. Before this call, the node leaves the lead to nodes that have work. It
+        competes at once, however, if you call :meth:`is_leader` or pass `on_leader`.
 
         If `work` raises, so does this, and another node takes over. Call it again to become a candidate again, after a
         back-off that outlasts a restart. An error after the lead was lost is only logged, and the node stands by.
         """
         check_callable(work, "work")
         with await self._worker():
-            return await while_held(self.leadership, work, forgiven=Exception)
+            return await while_held(
+                self.leadership, work, Exception, lambda lead: self._keep_lead(lead, lambda: self.try_lead(work))
+            )
         return None
 
     async def _worker(self) -> contextlib.AbstractContextManager[None]:
@@ -560,7 +589,7 @@ class RaftNode(State):
         made = await self._ask(
             "consume", name=name, filters=[filters] if isinstance(filters, str) else list(filters), options=native
         )
-        return Consumer(way, made["handle"], self._ask, retries=options.get("dead_letter") is not None)
+        return Consumer(way, made["handle"], self, retries=options.get("dead_letter") is not None)
 
     async def remove_consumer(self, name: str) -> None:
         """Delete a consumer's session from the broker, with all messages that it has not handled."""

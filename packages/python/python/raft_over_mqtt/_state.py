@@ -21,7 +21,8 @@ from ._log import log_line
 from ._message import Message, Properties, native_keywords, reply_to
 from ._messaging import Subscription
 from ._native import judge_work
-from .errors import Closed, LeaseEnded, OptionError, RaftError, error_of
+from ._work import Work, calling_work, enter, leave
+from .errors import Closed, LeaseEnded, OptionError, RaftError, UnknownOutcome, error_of
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -67,6 +68,23 @@ def is_failure(error: BaseException | None) -> bool:
     return isinstance(error, Exception) or (isinstance(error, SystemExit) and bool(error.code))
 
 
+def is_lease_end(error: BaseException | None) -> bool:
+    """Whether this is `LeaseEnded`, or a group of exceptions that has one."""
+    return isinstance(error, LeaseEnded) or any(map(is_lease_end, _grouped(error)))
+
+
+def is_of_kind(error: BaseException, kind: type[Exception]) -> bool:
+    """Whether this error is of that kind, or is a group of only such errors."""
+    group = _grouped(error)
+    return isinstance(error, kind) or (bool(group) and all(is_of_kind(it, kind) for it in group))
+
+
+def _grouped(error: BaseException | None) -> Sequence[BaseException]:
+    # Before Python 3.11, the groups come from a package.
+    group = getattr(error, "exceptions", ())
+    return group if isinstance(group, tuple) else ()
+
+
 class Claim:
     """Something that is held and can be lost: the lead, a lock, an election that was won."""
 
@@ -77,12 +95,19 @@ class Claim:
         self._way = way
         self._handle = claim["handle"]
         self._is_released = False
+        self._work = Work(state, self._handle)
         #: The fencing token: it only ever grows from holder to holder.
         self.token = claim["token"]
 
     @property
     def is_held(self) -> bool:
         """Whether it is held at this moment. What takes long afterwards needs the token."""
+        is_held = self._holds()
+        if not is_held:
+            self._work.untie()
+        return is_held
+
+    def _holds(self) -> bool:
         return self._way.engine.is_held(self._handle)
 
     @property
@@ -114,15 +139,20 @@ class Claim:
 
     async def lost(self) -> None:
         """Waits until it is lost or released."""
+        await self._lost()
+        self._work.untie()
+
+    async def _lost(self) -> None:
         await self._way.ask("lost", on=self._handle)
 
     async def release(self) -> None:
         """Leaves it to the next."""
         self._is_released = True
+        self._work.tie = self._work.on_untie = None
         await self._way.ask("release", on=self._handle)
 
     def _was_lost(self) -> bool:
-        return not self._is_released and not self.is_held
+        return not self._is_released and not self._holds()
 
     def _ends_with(self, error: BaseException | None) -> None:
         """Reports work that has failed: a candidate that keeps failing gets no failback."""
@@ -137,9 +167,34 @@ class Claim:
         """Releases it and does not wait for that."""
         self._way.release(self._handle)
 
-    def _will_release(self) -> None:
-        """Promises a release, which a candidate that has to give way, and the end of its node, then wait for."""
+    def _begin_work(self) -> None:
+        """Declare that the caller works under it until it is released. Any hand-over waits for that."""
         self._way.engine.ask({"op": "willRelease", "on": self._handle})
+        enter(self._work)
+
+    def _end_work(self, *, keeps: bool = False) -> None:
+        """End what `_begin_work` has begun. If the caller `keeps` it, the tasks of the work stay tied to it."""
+        leave(self._work)
+        if not keeps:
+            self._work.untie()
+
+    async def _keep(self, on_stopped: Callable[[], object], finish: Callable[[], Awaitable[object]]) -> None:
+        """Hold it for what its work has left running, and call `on_stopped` once that has noticed its loss."""
+        loop = asyncio.get_running_loop()
+
+        def notice() -> None:
+            # The loop may be closed.
+            with contextlib.suppress(RuntimeError):
+                loop.call_soon_threadsafe(on_stopped)
+
+        self._work.on_untie = notice
+        if self._work.tie is None:
+            self._work.untie()
+        try:
+            await self._lost()
+            await finish()
+        finally:
+            self._leave()
 
 
 if sys.version_info >= (3, 11):
@@ -178,8 +233,66 @@ else:
         return False
 
 
+def _undo_cancellations_by_groups(task: asyncio.Task[Any], error: BaseException, least: int) -> None:
+    """Before Python 3.13, a task group that fails can leave its parent marked as cancelled."""
+    if sys.version_info < (3, 13) and (group := _grouped(error)) and _cancelling(task) > least:
+        _uncancel(task)
+        _undo_cancellations_by_groups(task, group[0], least)
+
+
+class _Block:
+    """One `async with` block under a claim, which is cancelled if that is lost."""
+
+    def __init__(self, claim: Claim) -> None:
+        self.claim = claim
+        self.is_lost = False
+        #: Whether the claim outlasts the block.
+        self.keeps = False
+        self._task = asyncio.current_task()
+        self.cancelling = 0 if self._task is None else _cancelling(self._task)
+        self._watcher = asyncio.create_task(self._watch())
+        claim._begin_work()
+
+    async def _watch(self) -> None:
+        # The block may have hung before this task began.
+        if self.claim._holds():
+            await self.claim._lost()
+        self.is_lost = True
+        if self._task is not None:
+            _cancel(self._task)
+            self.claim._work.cancel()
+
+    async def __aenter__(self) -> Claim:
+        return self.claim
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, _trace: TracebackType | None
+    ) -> None:
+        claim, is_cancelled = self.claim, self.is_lost
+        self._watcher.cancel()
+        claim._ends_with(error)
+        # The block may have ended before its watcher was told.
+        self.is_lost = self.is_lost or claim._was_lost()
+        claim._end_work(keeps=self.keeps and not self.is_lost)
+        if self.is_lost:
+            # There is nothing to wait for, and without a broker the answer would take long.
+            claim._leave()
+            is_ours = is_cancelled or kind is None
+            if is_cancelled and self._task is not None:
+                # The cancellation was ours, unless there is another one.
+                is_ours = _uncancel(self._task) <= self.cancelling
+            if is_ours and (kind is None or kind is asyncio.CancelledError):
+                raise LeaseEnded("it was lost before the block had ended") from error
+        elif not self.keeps:
+            with hiding_nothing(kind):
+                await claim.release()
+
+
 class Claiming(Awaitable[Claim]):
     """A claim that is not made yet: `await` makes it, and `async with` holds it for a block.
+
+    Like an `asyncio.Lock`, it can be used for many blocks and by many tasks, and each block waits for its own claim.
+    So a block within another waits for ever.
 
     If the claim is lost, the block is cancelled, and :class:`LeaseEnded` is raised after it. If you hold the lead or an
     election outside a block, release it when you have to give way. The successor waits up to 10 s for that.
@@ -188,10 +301,7 @@ class Claiming(Awaitable[Claim]):
     def __init__(self, claim: Callable[[], Awaitable[Claim]]) -> None:
         """For what makes it."""
         self._make = claim
-        self._claim: Claim | None = None
-        self._watcher: asyncio.Task[None] | None = None
-        self._cancelling = 0
-        self._is_lost = False
+        self._blocks: list[_Block] = []
 
     def __await__(self) -> Generator[Any, None, Claim]:
         """Waits for it."""
@@ -199,46 +309,19 @@ class Claiming(Awaitable[Claim]):
 
     async def __aenter__(self) -> Claim:
         """Waits for it, and watches over it."""
-        self._claim, self._is_lost = None, False
-        claim = self._claim = await self._make()
-        claim._will_release()
-        task = asyncio.current_task()
-        if task is not None:
-            self._cancelling = _cancelling(task)
-        self._watcher = asyncio.create_task(self._watch(claim, task))
-        return claim
-
-    async def _watch(self, claim: Claim, holder: asyncio.Task[Any] | None) -> None:
-        # The block may have hung before this task began.
-        if claim.is_held:
-            await claim.lost()
-        self._is_lost = True
-        if holder is not None:
-            _cancel(holder)
+        block = _Block(await self._make())
+        self._blocks.append(block)
+        return block.claim
 
     async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, _trace: TracebackType | None
+        self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None
     ) -> None:
         """Releases it."""
-        claim, watcher, task = self._claim, self._watcher, asyncio.current_task()
-        assert claim is not None and watcher is not None
-        watcher.cancel()
-        claim._ends_with(error)
-        is_cancelled = self._is_lost
-        # The block may have ended before its watcher was told.
-        self._is_lost = self._is_lost or claim._was_lost()
-        if self._is_lost:
-            # There is nothing to wait for, and without a broker the answer would take long.
-            claim._leave()
-            is_ours = is_cancelled or kind is None
-            if is_cancelled and task is not None:
-                # The cancellation was ours, unless there is another one.
-                is_ours = _uncancel(task) <= self._cancelling
-            if is_ours and (kind is None or kind is asyncio.CancelledError):
-                raise LeaseEnded("it was lost before the block had ended") from error
-            return
-        with hiding_nothing(kind):
-            await claim.release()
+        # An async generator or an exit stack may end in another task.
+        own = [it for it in self._blocks if it._task is asyncio.current_task()]
+        block = (own or self._blocks)[-1]
+        self._blocks.remove(block)
+        await block.__aexit__(kind, error, trace)
 
 
 class Candidate:
@@ -374,7 +457,15 @@ class State(Kv):
 
     async def _ask(self, op: str, **request: Any) -> Any:
         way, handle = self._running()
-        return await way.ask(op, on=handle, warn=lambda line: self._log(line, "warn", line), **request)
+        callers = calling_work(self)
+        work = {"ties": [it.tie for it in callers if it.ties_caller()]} if callers else None
+        try:
+            return await way.ask(op, on=handle, work=work, warn=lambda line: self._log(line, "warn", line), **request)
+        except (LeaseEnded, UnknownOutcome):
+            for caller in callers:
+                if caller.tie is not None and not way.engine.is_held(caller.tie):
+                    caller.untie()
+            raise
 
     # Messages
 
@@ -530,9 +621,9 @@ class State(Kv):
 
     async def _win(self, **request: Any) -> Claim:
         """Wait for a win that still holds: one may have come and gone while the event loop hung."""
-        while not (claim := await self._claim("campaign", **request)).is_held:
+        while not (claim := await self._claim("campaign", **request))._holds():
             claim._leave()
-        self._wins = [claim, *(other for other in self._wins if other.is_held)]
+        self._wins = [claim, *(other for other in self._wins if other._holds())]
         return claim
 
     async def _claim(self, op: str, **request: Any) -> Claim:
@@ -562,15 +653,21 @@ class State(Kv):
 
 
 async def while_held(
-    claiming: Callable[[], Claiming], work: Callable[[Claim], Awaitable[T]], forgiven: type[Exception] = RaftError
+    claiming: Callable[[], Claiming],
+    work: Callable[[Claim], Awaitable[T]],
+    forgiven: type[Exception] = RaftError,
+    keep: Callable[[Claim], None] | None = None,
 ) -> T:
-    """Run work while a claim is held, until it ends by itself. After a loss, a `forgiven` error is only logged."""
+    """Run work while a claim is held, until it ends by itself. After a loss, a `forgiven` error is only logged.
+
+    The claim of work that has succeeded goes to `keep`, or else is released.
+    """
     check_callable(work, "work")
     task = asyncio.current_task()
     assert task is not None
     while True:
         await handlers.unless_ending()
-        block, failure = claiming(), None
+        block, failure = _Block(await claiming()), None
         try:
             async with block as claim:
                 try:
@@ -578,19 +675,22 @@ async def while_held(
                         result = await work(claim)
                 except Exception as error:
                     failure = error
-                    if isinstance(error, LeaseEnded):
+                    _undo_cancellations_by_groups(task, error, block.cancelling + block.is_lost)
+                    if is_lease_end(error) and not block.is_lost:
                         # Where this claim is lost too, the wait is cancelled.
                         await asyncio.sleep(_APART)
                     raise
+                block.keeps = keep is not None
         except Exception as error:
-            if block._claim is None:
-                raise
-            if block._claim._repeats(failure, was_interrupted=block._is_lost):
+            is_only_loss = failure is not None and block.is_lost and is_of_kind(failure, LeaseEnded)
+            if block.claim._repeats(None if is_only_loss else failure, was_interrupted=block.is_lost):
                 # An error in a `finally` block must not swallow the caller's cancellation.
-                if isinstance(error, forgiven) and _cancelling(task) <= block._cancelling:
+                if is_of_kind(error, forgiven) and _cancelling(task) <= block.cancelling:
                     continue
                 raise
             # Otherwise only the release has failed, and the claim ends with its lease.
             if failure is not None:
                 raise
+        if keep is not None:
+            keep(block.claim)
         return result

@@ -6,7 +6,7 @@
 ...     while lead.is_held:
 ...         print("the only one, with fencing token", lead.token)
 ...         time.sleep(1)
->>> with RaftNode.elect("mqtt://localhost", "gw-1") as node:
+>>> with RaftNode.elect("mqtt://localhost", "gw-1", cluster="meter") as node:
 ...     node.try_lead(work)
 
 An event loop on a thread of its own does the work. All calls may come from any thread, and Ctrl-C ends one that waits.
@@ -35,7 +35,8 @@ from ._health import Health
 from ._kv import Data, Entries, Entry, Prefix, Transacted, Written
 from ._message import ConsumeOptions, Message, Properties
 from ._node import ActiveNode, Status
-from ._state import Change, Members
+from ._state import Change, Members, is_lease_end, is_of_kind
+from ._work import running
 from .errors import Closed, LeaseEnded, RaftError
 
 if TYPE_CHECKING:
@@ -123,6 +124,13 @@ def _claim(claiming: Awaitable[_state.Claim | None]) -> list[Claim]:
     return [Claim(claim) for claim in made]
 
 
+def _reusable(claiming: Callable[[], Awaitable[_state.Claim | None]]) -> Claim:
+    """Wait for a claim that each further `with` block makes anew."""
+    claim = _claim(claiming())[0]
+    claim._make = lambda: _claim(claiming())[0]
+    return claim
+
+
 class Kv:
     """The cluster's keys, as :class:`raft_over_mqtt.Kv`."""
 
@@ -171,14 +179,35 @@ class Kv:
 
 
 class Claim:
-    """Something that is held and can be lost: the lead, a lock, an election that was won."""
+    """Something that is held and can be lost: the lead, a lock, an election that was won.
+
+    Like a `threading.Lock`, it can be used for many `with` blocks and by many threads. The first block gets this claim,
+    and each further one waits for its own. So a block within another waits for ever.
+    """
 
     def __init__(self, claim: _state.Claim) -> None:
         """For one of the event loop's."""
-        self._claim = claim
-        #: The fencing token: it only ever grows from holder to holder.
-        self.token = claim.token
+        self._first = claim
         self._stoppers: list[tuple[concurrent.futures.Future[None], threading.Thread]] = []
+        self._make: Callable[[], Claim] | None = None
+        # The first block takes this and keeps it.
+        self._unused = threading.Lock()
+        #: The claims of each thread's open blocks.
+        self._blocks: dict[int, list[Claim]] = {}
+
+    @property
+    def _current(self) -> Claim:
+        """The claim of this thread's block, or else the first one."""
+        return (self._blocks.get(threading.get_ident()) or [self])[-1]
+
+    @property
+    def _claim(self) -> _state.Claim:
+        return self._current._first
+
+    @property
+    def token(self) -> int:
+        """The fencing token: it only ever grows from holder to holder."""
+        return self._claim.token
 
     @property
     def is_held(self) -> bool:
@@ -203,77 +232,130 @@ class Claim:
         calls it only within `try_lead` and `while_elected`.
         """
         check_plain_function(stop, "stop")
-        lost = _begin(self._claim.lost())
+        claim = self._claim
+        lost = _begin(claim._lost())
 
         def run() -> None:
             _until_done(lost)
+            claim._work.untie()
             stop()
 
         thread = threading.Thread(target=run, name="raft-over-mqtt-stop", daemon=True)
         thread.start()
-        self._stoppers.append((lost, thread))
-
-    def _finish_stopping(self) -> None:
-        """Run the callbacks that have not run yet, and wait for all of them."""
-        for lost, thread in self._stoppers:
-            if thread is not threading.current_thread() and not sys.is_finalizing():
-                lost.cancel()
-                thread.join()
+        self._current._stoppers.append((lost, thread))
 
     def release(self) -> None:
         """Leave it to the next."""
-        self._finish_stopping()
+        _finish_stopping(self._current._stoppers)
         _end(self._claim.release())
 
     def __enter__(self) -> Claim:
         """Hold it for a block."""
-        self._claim._will_release()
-        return self
+        is_first = self._unused.acquire(blocking=False)
+        if is_first and self._first._holds():
+            claim = Claim(self._first)
+            claim._stoppers = self._stoppers
+        elif self._make is not None:
+            if is_first:
+                self.release()
+            claim = self._make()
+        else:
+            raise LeaseEnded("it was released or lost before the block had begun")
+        claim._make = self._make
+        claim._unused.acquire()
+        self._blocks.setdefault(threading.get_ident(), []).append(claim)
+        claim._first._begin_work()
+        return claim
 
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, _trace: TracebackType | None
     ) -> None:
         """Release it. If it was lost, :class:`LeaseEnded` is raised, unless the block has failed."""
-        self._claim._ends_with(error)
+        own = threading.get_ident()
+        # A generator or an exit stack may end on another thread.
+        thread = own if own in self._blocks else next(iter(self._blocks.copy()))
+        block = self._blocks[thread].pop()
+        if not self._blocks[thread]:
+            del self._blocks[thread]
+        claim = block._first
+        claim._ends_with(error)
+        claim._end_work()
         with hiding_nothing(kind):
-            if self._claim._was_lost():
-                self._finish_stopping()
+            was_lost = claim._was_lost()
+            _finish_stopping(block._stoppers)
+            if was_lost:
                 # There is nothing to wait for, and without a broker the answer would take long.
-                _running_loop().call_soon_threadsafe(self._claim._leave)
+                _running_loop().call_soon_threadsafe(claim._leave)
                 raise LeaseEnded("it was lost before the block had ended")
-            self.release()
+            _end(claim.release())
 
 
-def _while_held(claiming: Callable[[], Claim], work: Callable[[Claim], T], forgiven: type[Exception] = RaftError) -> T:
-    """Run work while a claim is held, until it ends by itself. After a loss, a `forgiven` error is only logged."""
+def _finish_stopping(stoppers: list[tuple[concurrent.futures.Future[None], threading.Thread]]) -> None:
+    """Run the callbacks of `on_stop` that have not run yet, and wait for all of them."""
+    for lost, thread in stoppers:
+        if thread is not threading.current_thread() and not sys.is_finalizing():
+            lost.cancel()
+            thread.join()
+
+
+def _while_held(
+    claiming: Callable[[], Claim],
+    work: Callable[[Claim], T],
+    forgiven: type[Exception] = RaftError,
+    keep: Callable[[Claim], None] | None = None,
+) -> T:
+    """Run work while a claim is held, as :func:`_state.while_held`."""
     check_plain_function(work, "work")
     while True:
         _wait(handlers.unless_ending())
-        claim = claiming()
-        claim._claim._will_release()
+        claim, keeps = claiming(), False
+        inner = claim._first
+        inner._begin_work()
         try:
-            with handlers.working(claim._claim._interrupt):
+            with handlers.working(inner._interrupt):
                 try:
                     done = work(claim)
+                    keeps = keep is not None and inner._holds()
                 finally:
-                    claim._finish_stopping()
-            if not claim._claim._repeats(None, was_interrupted=not claim.is_held):
+                    if not keeps:
+                        _finish_stopping(claim._stoppers)
+            if keep is not None and keeps:
+                keep(claim)
+            if keeps or not inner._repeats(None, was_interrupted=keep is not None or not inner._holds()):
                 return done
         except Exception as error:
             # What was lost may be why. One outage ends several claims, a little apart.
-            end = time.monotonic() + (_state._APART if isinstance(error, LeaseEnded) else 0)
-            while claim.is_held and time.monotonic() < end:
+            end = time.monotonic() + (_state._APART if is_lease_end(error) else 0)
+            while inner._holds() and time.monotonic() < end:
                 time.sleep(0.05)
-            if not (claim._claim._repeats(error, was_interrupted=not claim.is_held) and isinstance(error, forgiven)):
-                claim._claim._ends_with(error)
+            is_lost = not inner._holds()
+            failure = None if is_lost and is_of_kind(error, LeaseEnded) else error
+            if not (inner._repeats(failure, was_interrupted=is_lost) and is_of_kind(error, forgiven)):
+                inner._ends_with(error)
                 raise
         except BaseException as error:
-            claim._claim._ends_with(error)
+            inner._ends_with(error)
             raise
         finally:
-            # What cannot be released now ends with its lease.
-            with contextlib.suppress(RaftError):
-                claim.release()
+            inner._end_work(keeps=keeps)
+            if not keeps:
+                # What cannot be released now ends with its lease.
+                with contextlib.suppress(RaftError):
+                    claim.release()
+
+
+async def _on_own_thread(call: Callable[[], T]) -> T:
+    """Like `asyncio.to_thread`, but the process does not wait for this thread at its end."""
+    result: concurrent.futures.Future[T] = concurrent.futures.Future()
+
+    def run() -> None:
+        try:
+            result.set_result(call())
+        except Exception as error:
+            result.set_exception(error)
+
+    threading.Thread(target=run, name="raft-over-mqtt-work", daemon=True).start()
+    return await asyncio.wrap_future(result)
 
 
 class Candidate:
@@ -285,7 +367,7 @@ class Candidate:
 
     def campaign(self) -> Claim:
         """Stand until it has won."""
-        return _claim(self._candidate.campaign())[0]
+        return _reusable(self._candidate.campaign)
 
     def while_elected(self, work: Callable[[Claim], T]) -> T:
         """Run `work` when it is the winner, and anew if it has lost or given way meanwhile."""
@@ -432,7 +514,7 @@ class _State(Kv, Generic[Of]):
 
     def lock(self, name: str, *, permits: int | None = None, ttl: float | None = None) -> Claim:
         """Wait for a lock: `with node.lock("press-7")`."""
-        return _claim(self._inner.lock(name, permits=permits, ttl=ttl))[0]
+        return _reusable(lambda: self._inner.lock(name, permits=permits, ttl=ttl))
 
     def try_lock(self, name: str, *, permits: int | None = None, ttl: float | None = None) -> Claim | None:
         """Take a lock if it is free."""
@@ -466,7 +548,7 @@ class _State(Kv, Generic[Of]):
         failback: float | None = None,
     ) -> Claim:
         """Stand in a named election until it is won; with `priority` or `failback` as a :meth:`candidate`."""
-        return _claim(self._inner.campaign(name, value, ttl=ttl, priority=priority, failback=failback))[0]
+        return _reusable(lambda: self._inner.campaign(name, value, ttl=ttl, priority=priority, failback=failback))
 
     def candidate(
         self,
@@ -633,11 +715,18 @@ class RaftNode(_State[_node.RaftNode]):
         """Run `work` on this thread whenever the node leads, as :meth:`raft_over_mqtt.RaftNode.try_lead`.
 
         It cannot be interrupted, so it has to check `lead.is_held` before each step, or register `lead.on_stop`. If it
-        still runs 3 s after its lease has ended, the node logs an error, and `health()` is not ok until it returns.
+        still runs one `stall_timeout` after its lease has ended, the process exits with code 70. Work that has returned
+        and has to run again does so on a thread of its own.
         """
         check_plain_function(work, "work")
+
+        def keep(lead: Claim) -> None:
+            again = functools.partial(_on_own_thread, lambda: self.try_lead(work))
+            finish = functools.partial(_on_own_thread, lambda: _finish_stopping(lead._stoppers))
+            _running_loop().call_soon_threadsafe(self._inner._keep_lead, lead._first, again, finish)
+
         with _wait(self._inner._worker()):
-            return _while_held(self.leadership, work, forgiven=Exception)
+            return _while_held(self.leadership, work, Exception, keep)
         return None
 
     def leadership(self) -> Claim:
@@ -645,7 +734,7 @@ class RaftNode(_State[_node.RaftNode]):
 
         Prefer :meth:`try_lead`, which also waits for the next lead. The node keeps the lead if this block fails.
         """
-        return _claim(self._inner.leadership())[0]
+        return _reusable(self._inner.leadership)
 
     def is_leader(self) -> bool:
         """Whether this node is the only leader, for certain, at this moment."""
@@ -700,7 +789,8 @@ class RaftNode(_State[_node.RaftNode]):
                 messages, out = delivery
                 try:
                     if out.is_active:
-                        handler(messages, Output(out))
+                        with running(out._work):
+                            handler(messages, Output(out))
                 except Exception as error:
                     _wait(consumer.report(out, error))
                 else:

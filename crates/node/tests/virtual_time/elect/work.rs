@@ -34,10 +34,6 @@ async fn the_best_node_leads_only_while_it_has_work() {
     led_by(&cluster, "gw-1").await;
     work.abort();
     led_by(&cluster, "gw-3").await;
-    within(SOON, best.try_lead(async |_| io::Result::Ok(())))
-        .await
-        .unwrap();
-    led_by(&cluster, "gw-3").await;
     // A program that polls competes as well.
     within(
         SOON,
