@@ -1,5 +1,6 @@
 //! Draws a plan from a seed.
 
+mod habits;
 mod storage;
 
 use fastrand::Rng;
@@ -48,6 +49,8 @@ impl Plan {
             broker: Broker::default(),
             work,
             counter: None,
+            habit: None,
+            beyond_bridge: 0,
             steps: Vec::new(),
         };
         plan.steps = draw_steps(rng, &plan, 1 + seed as usize % 3);
@@ -73,6 +76,9 @@ impl Plan {
             plan.draw_storage_faults(rng);
         } else if plan.has_keys() && rng.bool() {
             plan.counter = Some(Counter::draw(rng));
+        }
+        if one_in(rng, 6) {
+            plan.draw_habit(rng);
         }
         plan
     }

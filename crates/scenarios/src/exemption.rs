@@ -43,6 +43,10 @@ pub(crate) enum Exemption {
     UnknownLease,
     /// A replica rightly warns that it lacks a majority, while the others are stopped one by one.
     ReplicasStopped,
+    /// A fault has ended the lease during a step that cannot be cancelled. The step runs on for one stall timeout at most.
+    StepOutlastsLease,
+    /// A stalled link has delivered a message that its leader had written to the socket in time.
+    SentInTime,
 }
 
 impl Exemption {
@@ -70,6 +74,8 @@ impl Exemption {
             Exemption::OnlyCopyEnds => 1.0,
             Exemption::UnknownLease => 0.5,
             Exemption::ReplicasStopped => 0.5,
+            Exemption::StepOutlastsLease => 2.0,
+            Exemption::SentInTime => 1.0,
         }
     }
 }

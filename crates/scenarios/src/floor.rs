@@ -101,7 +101,7 @@ fn wait_for_safety(plan: &Plan, event: Event, lease: u64) -> Option<u64> {
     let has_memory = !plan.options.ephemeral && !plan.options.replicas;
     let start = START_ROUND_TRIPS * plan.longest_round_trip();
     let (target, away, remembers) = match event {
-        Event::Poison { .. } | Event::Outage { .. } => return None,
+        Event::Poison { .. } | Event::Outage { .. } | Event::BridgeCut { .. } => return None,
         Event::Return
         | Event::LoseDisk { .. }
         | Event::Restore { .. }

@@ -80,6 +80,11 @@ pub(crate) enum Fact {
     /// A node has begun its work, or a call of its handler.
     Begun(String),
     Ended(String),
+    /// A leader has found a former leader's value, or message, after its own.
+    Overwritten {
+        node: String,
+        is_message: bool,
+    },
     /// The broker has accepted this message.
     Published(u64),
     /// These messages have reached their expiry, and need no longer be handled.

@@ -103,10 +103,12 @@ pub(crate) fn judge(plan: &Plan, history: &History) -> Judgement {
     court.exact();
     court.durable();
     court.growing_tokens();
-    court.prompt();
     court.progress();
-    court.true_verdict();
-    court.quiet_log();
+    if plan.has_floor() {
+        court.prompt();
+        court.true_verdict();
+        court.quiet_log();
+    }
     Judgement {
         findings: court.findings.into_values().collect(),
         exemptions: court.exemptions.into_inner(),

@@ -7,6 +7,7 @@ mod counter;
 mod draw;
 mod exemption;
 mod floor;
+mod habits;
 mod history;
 mod isolation;
 mod judges;

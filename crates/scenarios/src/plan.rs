@@ -20,7 +20,25 @@ pub(crate) struct Plan {
     pub(crate) work: Work,
     #[serde(default, skip_serializing_if = "is_default")]
     pub(crate) counter: Option<Counter>,
+    /// Replaces the body of the work under `try_lead`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) habit: Option<Habit>,
+    /// How many machines, from the first on, use a second broker that is bridged to the other's.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) beyond_bridge: usize,
     pub(crate) steps: Vec<Step>,
+}
+
+/// A natural way to write work, by which it could run beside its successor's.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Habit {
+    /// Each step takes 20 s, and cannot be cancelled.
+    LongSteps,
+    /// The work starts a timer and returns.
+    Returns,
+    /// The work writes and publishes through its node instead of its leadership.
+    PlainCalls,
 }
 
 /// The options of `elect`.
@@ -234,6 +252,9 @@ pub(crate) enum Event {
         time: u64,
         keeps_data: bool,
     },
+    BridgeCut {
+        time: u64,
+    },
     /// One node after the other is replaced by one with this failover time.
     Rollout {
         new_names: bool,
@@ -278,7 +299,12 @@ impl Plan {
             Work::Lead { stores_key } => stores_key,
             Work::Consume(consumer) => consumer.count.is_some(),
         };
-        in_work || self.counter.is_some()
+        in_work || self.counter.is_some() || self.habit == Some(Habit::PlainCalls)
+    }
+
+    /// Whether the judges know how long its work may stop, and what its nodes may report.
+    pub(crate) fn has_floor(&self) -> bool {
+        self.habit.is_none() && self.beyond_bridge == 0
     }
 
     pub(crate) fn longest_round_trip(&self) -> u64 {

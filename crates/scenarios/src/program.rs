@@ -8,12 +8,13 @@ use std::time::Duration;
 use raft_over_mqtt::RaftNode;
 use raft_over_mqtt::messaging::{ConsumeOptions, Message, Output};
 use tokio::sync::mpsc::UnboundedSender;
+use tokio::sync::watch;
 use tokio::time::sleep;
 
-use crate::counter;
 use crate::history::{Fact, Recorder};
-use crate::plan::{Consumer, Count, Counter, Filters, Work};
+use crate::plan::{Consumer, Count, Counter, Filters, Habit, Work};
 use crate::sensor::{DEAD_LETTERS, DEVICES, Kind, Reading};
+use crate::{counter, habits};
 
 /// The prefix of the keys whose sum is the exact count.
 pub(crate) const COUNTERS: &str = "count/";
@@ -28,6 +29,8 @@ pub(crate) struct Surroundings {
     pub(crate) has_outage: Arc<AtomicBool>,
     /// Whether a rollout has begun.
     pub(crate) is_new_version: Arc<AtomicBool>,
+    /// The name of the node that has last got SIGTERM.
+    pub(crate) terminated: watch::Sender<String>,
     /// Takes the name of a node whose process ends, for its supervisor.
     pub(crate) exits: UnboundedSender<String>,
 }
@@ -38,12 +41,15 @@ pub(crate) struct Surroundings {
 pub(crate) async fn main(
     node: RaftNode,
     name: String,
-    work: Work,
+    (work, habit): (Work, Option<Habit>),
     counter: Option<Counter>,
     around: Surroundings,
 ) {
     let working = async {
         let (node, name, around) = (node.clone(), name.clone(), around.clone());
+        if let Some(habit) = habit {
+            return Ok(habits::run(habit, node, name, around).await?);
+        }
         match work {
             Work::Lead { stores_key } => lead(node, name, stores_key, around.recorder).await,
             Work::Consume(consumer) => consume(node, name, consumer, around).await,

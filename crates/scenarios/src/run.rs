@@ -65,6 +65,7 @@ enum Action {
     },
     Resume(Link),
     StartBroker,
+    RestoreBridge,
     EndOutage,
     Expire(Range<u64>),
     /// Stops one machine of a rollout. Its successor starts when it has exited.
@@ -106,6 +107,7 @@ pub(crate) async fn run(plan: &Plan) -> History {
         recorder: Recorder::new(),
         has_outage: Default::default(),
         is_new_version: Default::default(),
+        terminated: Default::default(),
         exits: sender,
     };
     let mut run = Run {
@@ -173,6 +175,7 @@ impl Run<'_> {
         self.begin(Phase::Stop, is_well);
         for machine in &self.site.machines {
             if let Some(node) = &machine.node {
+                self.around.terminated.send_replace(machine.name.clone());
                 let _ = node.shutdown().await;
             }
         }
@@ -267,6 +270,10 @@ impl Run<'_> {
             Event::BrokerAway { time, keeps_data } => {
                 let data = if keeps_data { Data::Kept } else { Data::Empty };
                 self.stop_broker(data, time).await;
+            }
+            Event::BridgeCut { time } => {
+                self.site.cluster.set_bridge_cut(true);
+                self.schedule(time, Action::RestoreBridge);
             }
             Event::BrokerRestored { time } => self.stop_broker(Data::Restored, time).await,
             Event::Rollout {
@@ -386,6 +393,7 @@ impl Run<'_> {
                     self.sensor = self.connect_sensor().await;
                 }
             }
+            Action::RestoreBridge => self.site.cluster.set_bridge_cut(false),
             Action::EndOutage => self.around.has_outage.store(false, Ordering::Relaxed),
             Action::Expire(numbers) => self.record(Fact::Expired(numbers)),
             Action::Roll {

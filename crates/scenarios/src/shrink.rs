@@ -43,7 +43,7 @@ fn simpler(plan: &Plan) -> Vec<Plan> {
         .events()
         .filter_map(|it| it.target())
         .map(needs)
-        .fold(least, usize::max);
+        .fold(least.max(plan.beyond_bridge + 1), usize::max);
     for nodes in least..plan.round_trips.len() {
         add(&|it| it.round_trips.truncate(nodes));
     }

@@ -9,7 +9,7 @@ use raft_over_mqtt::testing::{DiskImage, TestCluster};
 use raft_over_mqtt::{Mqtt, NodeBuilder, RaftNode};
 
 use crate::history::{Data, Fact};
-use crate::plan::{Counter, Options, Plan, Target, Work};
+use crate::plan::{Counter, Habit, Options, Plan, Target, Work};
 use crate::program::{self, Surroundings};
 
 /// The wall clock of a `TestCluster` at the start of virtual time, in seconds since 1970.
@@ -26,7 +26,8 @@ pub(crate) struct Site {
     replaced: Vec<Machine>,
     /// The last backup of each machine's directory.
     backups: BTreeMap<String, DiskImage>,
-    work: Work,
+    work: (Work, Option<Habit>),
+    beyond_bridge: usize,
     counter: Option<Counter>,
     around: Surroundings,
     /// The rank and options of the node that is about to start.
@@ -86,6 +87,9 @@ impl Site {
             ))
         });
         cluster.set_broker_quirks(plan.broker.quirks());
+        for name in names.clone().take(plan.beyond_bridge) {
+            cluster.move_beyond_bridge(&name);
+        }
         let machine = |(rank, (name, round_trip)): (usize, (String, &u64))| Machine {
             name,
             options: plan.options,
@@ -105,7 +109,8 @@ impl Site {
                 .collect(),
             replaced: Vec::new(),
             backups: BTreeMap::new(),
-            work: plan.work,
+            work: (plan.work, plan.habit),
+            beyond_bridge: plan.beyond_bridge,
             counter: plan.counter,
             around,
             starting,
@@ -251,6 +256,7 @@ impl Site {
         let Machine { name, node, .. } = &self.machines[index];
         if let Some(node) = node.clone() {
             self.note(index, "gets SIGTERM");
+            self.around.terminated.send_replace(name.clone());
             let (exits, own_name) = (self.around.exits.clone(), name.clone());
             self.cluster.spawn(name, async move {
                 let _ = node.shutdown().await;
@@ -263,7 +269,11 @@ impl Site {
     pub(crate) fn rename(&mut self, index: usize) {
         self.names += 1;
         self.machines[index].name = format!("gw-{}", self.names);
-        self.cluster.add_machine(&self.machines[index].name);
+        let Machine { name, rank, .. } = &self.machines[index];
+        self.cluster.add_machine(name);
+        if *rank < self.beyond_bridge {
+            self.cluster.move_beyond_bridge(name);
+        }
     }
 
     /// Puts a new machine in the place of one that keeps running, and returns the new index of the old one.

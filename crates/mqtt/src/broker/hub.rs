@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::{Bytes, BytesMut};
 use rumqttc_v5::mqttbytes::{QoS, valid_filter};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, mpsc};
 use tokio::time::Instant;
 
 use super::outbox::{Backlog, Outbox};
@@ -27,7 +27,12 @@ struct State {
     names: HashMap<String, ClientNumber>,
     subscribers: Subscribers,
     retained: BTreeMap<String, Stored>,
+    /// Gets each message that a client publishes.
+    bridge: Option<mpsc::UnboundedSender<Message>>,
 }
+
+/// The number of no client.
+const BRIDGE: ClientNumber = ClientNumber(0);
 
 struct Client {
     name: String,
@@ -230,6 +235,16 @@ impl Hub {
         }
     }
 
+    pub(super) fn open_bridge(&self) -> mpsc::UnboundedReceiver<Message> {
+        let (sender, messages) = mpsc::unbounded_channel();
+        self.state().bridge = Some(sender);
+        messages
+    }
+
+    pub(super) fn publish_from_bridge(&self, message: Message) {
+        self.state().publish(BRIDGE, message);
+    }
+
     pub(super) fn subscribe(
         &self,
         number: ClientNumber,
@@ -285,6 +300,9 @@ impl State {
     }
 
     fn publish(&mut self, from: ClientNumber, message: Message) {
+        if let Some(bridge) = self.bridge.as_ref().filter(|_| from != BRIDGE) {
+            let _ = bridge.send(message.clone());
+        }
         for (number, wishes) in self.subscribers.of_topic(&message.topic, from) {
             let per_copy = match self.quirks.copies_for_each_filter {
                 true => 1,

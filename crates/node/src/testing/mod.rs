@@ -430,6 +430,20 @@ impl TestCluster {
         self.network.set_quirks(quirks);
     }
 
+    /// Gives a machine that is off a link to a second broker, which is bridged to the first. No node may have started yet
+    /// at the first call.
+    #[doc(hidden)]
+    pub fn move_beyond_bridge(&mut self, name: &str) {
+        let (index, link) = (self.index(name), self.network.add_link_beyond_bridge());
+        self.machines[index].link = link.expect("cannot open a loopback port");
+    }
+
+    /// Cuts that bridge, or restores it.
+    #[doc(hidden)]
+    pub fn set_bridge_cut(&self, is_cut: bool) {
+        self.network.set_bridge_cut(is_cut);
+    }
+
     fn data_dir(&self, index: usize) -> PathBuf {
         self.dir.path().join(index.to_string())
     }
@@ -490,7 +504,7 @@ impl TestCluster {
         }
         // The temporary directory stands for a disk, even if it is in memory.
         node.storage.get_or_insert(replica::Storage::Disk);
-        node.has_single_broker = true;
+        node.has_single_broker |= !self.network.has_bridge();
         node.mqtt = self.reconnecting_quickly(node.mqtt);
         node
     }

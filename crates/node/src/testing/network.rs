@@ -24,6 +24,13 @@ pub(super) struct Network {
     running: watch::Sender<Option<BrokerCore>>,
     simulation: Option<Arc<Simulation>>,
     tasks: Executor,
+    bridge: Option<Bridge>,
+}
+
+/// A second broker, which always runs, and the bridge to it.
+struct Bridge {
+    broker: watch::Sender<Option<BrokerCore>>,
+    is_cut: watch::Sender<bool>,
 }
 
 impl Network {
@@ -35,6 +42,7 @@ impl Network {
             quirks: BrokerQuirks::default(),
             tasks: Executor::new(simulation.as_ref(), "test-broker".to_owned(), 0),
             simulation,
+            bridge: None,
         }
     }
 
@@ -69,9 +77,35 @@ impl Network {
         self.data.set_quirks(quirks);
     }
 
+    pub(super) fn has_bridge(&self) -> bool {
+        self.bridge.is_some()
+    }
+
+    pub(super) fn set_bridge_cut(&self, is_cut: bool) {
+        let bridge = self.bridge.as_ref().expect("no machine is beyond a bridge");
+        bridge.is_cut.send_replace(is_cut);
+    }
+
+    /// Opens a port with a new link to the second broker. The first call starts that.
+    pub(super) fn add_link_beyond_bridge(&mut self) -> io::Result<Link> {
+        let bridge = self.bridge.get_or_insert_with(|| {
+            let (far, is_cut) = (BrokerCore::default(), watch::Sender::new(false));
+            far.set_quirks(self.quirks);
+            self.tasks.spawn(self.data.bridge(&far, is_cut.subscribe()));
+            let broker = watch::Sender::new(Some(far));
+            Bridge { broker, is_cut }
+        });
+        let broker = bridge.broker.subscribe();
+        self.add_link_to(broker)
+    }
+
     /// Opens a port with a new link behind it.
     pub(super) fn add_link(&self) -> io::Result<Link> {
-        let (state, wire) = Wire::new(self.running.subscribe());
+        self.add_link_to(self.running.subscribe())
+    }
+
+    fn add_link_to(&self, broker: watch::Receiver<Option<BrokerCore>>) -> io::Result<Link> {
+        let (state, wire) = Wire::new(broker);
         let port = match self.simulation.as_ref().zip(self.tasks.process()) {
             Some((simulation, process)) => {
                 // The simulation keeps its listeners, so they must not keep the process, which keeps the simulation.

@@ -6,6 +6,10 @@ use std::collections::BTreeMap;
 use super::Court;
 use crate::exemption::Exemption;
 use crate::history::Fact;
+use crate::plan::{Event, Habit};
+
+/// The default stall timeout, and the interval of the watchdog, in milliseconds.
+const LONGEST_OVERRUN: u64 = 9_000;
 
 impl Court<'_> {
     pub(super) fn never_two(&mut self) {
@@ -37,18 +41,46 @@ impl Court<'_> {
                         self.exempt(Exemption::UnknownLease);
                         continue;
                     }
-                    let mode = if self.plan.options.replicas {
-                        "replicas"
-                    } else {
-                        "elect"
-                    };
                     let time = at - since.max(*begun);
+                    if self.plan.habit == Some(Habit::LongSteps)
+                        && time <= LONGEST_OVERRUN
+                        && self.has_had_fault(*at)
+                    {
+                        self.exempt(Exemption::StepOutlastsLease);
+                        continue;
+                    }
+                    let mode = match self.plan.habit {
+                        Some(Habit::LongSteps) => "long-steps",
+                        Some(Habit::Returns) => "returns",
+                        _ if self.plan.beyond_bridge > 0 => "bridge",
+                        _ if self.plan.options.replicas => "replicas",
+                        _ => "elect",
+                    };
                     let detail = format!("{second} worked beside {first} for {time} ms until {at}");
                     self.find_by(time, &["never-two", mode, options], detail);
+                }
+                Fact::Overwritten {
+                    is_message: true, ..
+                } if self
+                    .events_until(*at)
+                    .any(|it| matches!(it, Event::Stall { .. })) =>
+                {
+                    self.exempt(Exemption::SentInTime);
+                }
+                Fact::Overwritten { node, is_message } => {
+                    let call = if *is_message { "publish" } else { "write" };
+                    let detail =
+                        format!("{node} found a former leader's {call} after its own at {at}");
+                    self.find(&["never-two", "plain-calls", call], detail);
                 }
                 _ => {}
             }
         }
+    }
+
+    fn has_had_fault(&self, at: u64) -> bool {
+        self.events_until(at)
+            .any(|it| !matches!(it, Event::Rollout { .. }))
     }
 
     /// Whether a node has started while the leader was cut off, on a broker without a record of the leader's lease.

@@ -19,6 +19,8 @@ fn plan(work: Work) -> Plan {
         options: Options::default(),
         work,
         counter: None,
+        habit: None,
+        beyond_bridge: 0,
         steps: vec![Step {
             event: POWER_CUT,
             after: None,
@@ -497,6 +499,39 @@ fn a_wait_that_safety_requires_is_accepted_but_no_longer_one() {
         };
         assert_eq!(floor(&plan, event, lease), Some(least), "{event:?}");
         assert_longest_gap(&plan, lease, least);
+    }
+}
+
+#[test]
+fn a_long_step_may_overlap_only_briefly_and_only_after_a_fault() {
+    let rollout = Event::Rollout {
+        new_names: false,
+        surges: false,
+        failover: None,
+    };
+    for (event, overlap, is_accepted) in [
+        (POWER_CUT, 9_000, true),
+        (POWER_CUT, 9_001, false),
+        (rollout, 1, false),
+    ] {
+        let plan = Plan {
+            habit: Some(crate::plan::Habit::LongSteps),
+            ..plan(Work::Lead { stores_key: false })
+        };
+        let history = History(vec![
+            (0, Fact::Begun("gw-1".to_owned())),
+            (
+                1_000,
+                Fact::Phase {
+                    phase: Phase::Event(event),
+                    is_well: true,
+                },
+            ),
+            (2_000, Fact::Begun("gw-2".to_owned())),
+            (2_000 + overlap, Fact::Ended("gw-1".to_owned())),
+        ]);
+        let findings = judge(&plan, &history);
+        assert_eq!(findings.is_empty(), is_accepted, "{findings:?}");
     }
 }
 

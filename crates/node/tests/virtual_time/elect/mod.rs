@@ -1,6 +1,7 @@
 //! Tests `RaftNode::elect`, including leader work that fails or runs through an outage.
 
 mod downtime;
+mod one_worker;
 mod status;
 mod take_over;
 mod work;
