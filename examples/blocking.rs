@@ -11,6 +11,7 @@ use raft_over_mqtt::RaftNode;
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let argument = |n| std::env::args().nth(n).ok_or("usage: BROKER NAME METRIC");
     let node = RaftNode::elect(argument(1)?, argument(2)?)?
+        .cluster("example-blocking")
         .metric(argument(3)?.parse()?) // the lowest leads
         .start_blocking()?;
 

@@ -10,8 +10,15 @@ use raft_over_mqtt::messaging::ConsumeOptions;
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let argument = |n| std::env::args().nth(n).ok_or("usage: BROKER NAME");
-    let node = RaftNode::elect(argument(1)?, argument(2)?)?.start().await?;
+    let argument = |n| {
+        std::env::args()
+            .nth(n)
+            .ok_or("usage: BROKER NAME [CLUSTER]")
+    };
+    let node = RaftNode::elect(argument(1)?, argument(2)?)?
+        .cluster(argument(3).unwrap_or("example-counter".to_owned()))
+        .start()
+        .await?;
 
     let options = ConsumeOptions::default().exactly_once(true);
     node.consume_batches("counter", ["in"], options, async |pulses, out| {

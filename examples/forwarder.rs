@@ -10,7 +10,10 @@ use raft_over_mqtt::RaftNode;
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let argument = |n| std::env::args().nth(n).ok_or("usage: BROKER NAME");
-    let node = RaftNode::elect(argument(1)?, argument(2)?)?.start().await?;
+    let node = RaftNode::elect(argument(1)?, argument(2)?)?
+        .cluster("example-forwarder")
+        .start()
+        .await?;
 
     let topic = format!("out/{}", node.name());
     node.consume("forwarder", ["in"], async |message, out| {

@@ -17,7 +17,10 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let (host, port) = address.ok_or("the broker's URL needs a port")?;
     let port = port.parse()?;
 
-    let node = RaftNode::elect(&broker, name)?.start().await?;
+    let node = RaftNode::elect(&broker, name)?
+        .cluster("logger")
+        .start()
+        .await?;
     node.try_lead(async |_| log_readings(host, port).await)
         .await
 }

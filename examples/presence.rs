@@ -11,6 +11,7 @@ use raft_over_mqtt::presence::{PresenceChange, PresenceEvent};
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let argument = |n| std::env::args().nth(n).ok_or("usage: BROKER NAME SITE");
     let node = RaftNode::elect(argument(1)?, argument(2)?)?
+        .cluster("example-presence")
         .tag("site", argument(3)?)
         .start()
         .await?;

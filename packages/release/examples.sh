@@ -9,7 +9,7 @@ first_block() { awk -v fence='```'"$1" 'inside && /^```/ { exit } inside; $0 == 
 
 # follow_readme LANGUAGE PROGRAM
 follow_readme() {
-  # The tutorial and both READMEs use the default cluster, so each gets an empty broker that only this machine reaches.
+  # Both READMEs use the same cluster name, so each gets an empty broker that only this machine reaches.
   systemctl stop mosquitto
   rm -f /etc/mosquitto/conf.d/open.conf /var/lib/mosquitto/mosquitto.db
   systemctl start mosquitto

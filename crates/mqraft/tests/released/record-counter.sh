@@ -13,7 +13,7 @@ cd "$work"
 send() { mosquitto_pub -h 127.0.0.1 -p "$port" -q 1 -t in -m 1 --repeat "$1"; }
 has_acknowledged() { (($(grep -c 'Received PUBACK from consumer-counter' mosquitto.log) >= $1)); }
 
-XDG_STATE_HOME=$work/state "$program" "mqtt://127.0.0.1:$port" gw-1 >gw-1.log 2>&1 &
+XDG_STATE_HOME=$work/state "$program" "mqtt://127.0.0.1:$port" gw-1 default >gw-1.log 2>&1 &
 pids+=($!)
 await has_subscribed 1
 send 100

@@ -117,7 +117,11 @@ async fn count(version: Version, older: Option<&Path>, seed: u64, budget: Budget
         let older = older.filter(|_| machine >= upgraded.get());
         let mut command = Command::new(older.unwrap_or(&current));
         command
-            .args([cables[machine].url(), format!("gw-{machine}")])
+            .args([
+                cables[machine].url(),
+                format!("gw-{machine}"),
+                "default".to_owned(),
+            ])
             .env("XDG_STATE_HOME", home.path());
         Process::start_with(command, |it| it)
     };
