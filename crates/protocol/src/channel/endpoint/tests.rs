@@ -70,14 +70,16 @@ fn a_process_that_was_displaced_proves_itself_again_after_the_other() {
     greet(&mut original, &mut me, 0);
     greet(&mut copy, &mut me, 200);
     assert!(me.peers.is_admitted(copy.key, copy.incarnation));
-    let refused = greet(&mut original, &mut me, 60_000);
+    let refused = greet(&mut original, &mut me, 8_000);
     assert_eq!(refused, [Err(Refused::Replayed)]);
     me.peers.on_end(original.key, original.incarnation);
-    let refused = greet(&mut original, &mut me, 61_000);
+    let refused = greet(&mut original, &mut me, 9_000);
     assert_eq!(refused, [Err(Refused::Replayed)], "not by its own end");
     me.peers.on_end(copy.key, copy.incarnation);
-    greet(&mut original, &mut me, 62_000);
+    greet(&mut original, &mut me, 9_500);
     assert!(me.peers.is_admitted(original.key, original.incarnation));
+    greet(&mut copy, &mut me, 20_000);
+    assert!(me.peers.is_admitted(copy.key, copy.incarnation), "silence");
 }
 
 fn met(a: &mut Endpoint, b: &mut Endpoint) {
