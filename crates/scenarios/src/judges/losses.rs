@@ -43,6 +43,8 @@ struct Machine {
     disk: Disk,
     /// Whether the process has had the time to learn from others that there are keys.
     has_heard: bool,
+    /// Whether its node has been a voter with this disk, however briefly.
+    has_voted: bool,
 }
 
 #[derive(Clone, Copy, Default, PartialEq)]
@@ -114,6 +116,7 @@ impl<'a> Site<'a> {
                 machine.cut_off_until = machine.cut_off_until.max(at + time);
             }
             Fact::Disk { node, data } => self.on_disk(node, *data),
+            Fact::Voters { node, voters } => self.machine(node).has_voted |= voters.contains(node),
             Fact::BrokerDown(data) => self.on_broker_down(*data),
             Fact::BrokerUp => drop(self.broker.started.get_or_insert(at)),
             Fact::Phase {
@@ -140,6 +143,7 @@ impl<'a> Site<'a> {
             Data::Empty => Disk::Empty,
             Data::Restored => Disk::Restored,
         };
+        self.machine(node).has_voted = false;
         for loss in self.losses.iter_mut().filter(|_| data == Data::Empty) {
             loss.absent.remove(node);
         }
@@ -156,7 +160,12 @@ impl<'a> Site<'a> {
 
     fn on_take_over(&mut self, node: &'a str, at: u64) {
         let absent = match self.machine(node).disk {
-            Disk::Empty => self.absent(at),
+            Disk::Empty => {
+                let is_away = |it: &Machine| it.has_voted && it.started.is_none();
+                let voters = self.machines.iter().filter(|(_, it)| is_away(it));
+                let voters = voters.map(|(name, _)| (*name).to_owned());
+                voters.chain(self.absent(at)).collect()
+            }
             _ => BTreeSet::new(),
         };
         // A majority that is left out can go on by itself, and cannot know that it is outdated.

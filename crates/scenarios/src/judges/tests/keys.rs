@@ -84,6 +84,32 @@ fn a_take_over_excuses_only_the_writes_before_it() {
 }
 
 #[test]
+fn an_empty_nodes_take_over_makes_two_clusters_only_if_a_voter_returns() {
+    let verdict_after = |has_voted: bool| {
+        let (node, voters) = (
+            "b".to_owned(),
+            vec![if has_voted { "b" } else { "a" }.to_owned()],
+        );
+        let facts = vec![
+            (22_000, Fact::Voters { node, voters }),
+            (23_000, Fact::Down("b".into())),
+            (25_000, started("d")),
+            (30_000, Fact::TakeOver("d".into())),
+            (31_000, Fact::TookOver { error: None }),
+            (50_000, started("b")),
+            wrote(98_000, 3),
+            (99_000, health(false, 0)),
+        ];
+        found(
+            "true-verdict.never-ok",
+            &judge_site(false, &[restart("b", Data::Empty), facts]),
+        )
+    };
+    assert!(verdict_after(true).is_empty());
+    assert_eq!(verdict_after(false).len(), 1);
+}
+
+#[test]
 fn empty_disks_excuse_a_loss_only_if_no_sign_of_the_keys_is_within_reach() {
     let after = |last_disk, broker| {
         durable(&[
