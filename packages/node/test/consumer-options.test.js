@@ -1,6 +1,7 @@
 // The options of a consumer, the health of its cluster, and the example that uses them.
 
 const assert = require('node:assert/strict');
+const fs = require('node:fs');
 const path = require('node:path');
 const { after, describe, test } = require('node:test');
 const { NotNow, RaftClient, RaftNode } = require('node-raft-over-mqtt');
@@ -93,7 +94,8 @@ describe('consumer options', { concurrency: true, timeout: 120_000 }, () => {
 
   test('the automation knows the mode after a kill, and is offline after the last', async (t) => {
     const broker = await mosquitto();
-    const client = await RaftClient.connect({ broker: broker.url, cluster: 'automation', insecure: true });
+    const cluster = fs.readFileSync(path.join(__dirname, 'automation.js'), 'utf8').match(/cluster: '(\w+)'/)?.[1];
+    const client = await RaftClient.connect({ broker: broker.url, cluster, insecure: true });
     t.after(() => client.close());
     const [status, light] = await Promise.all(
       ['home/lights/status', 'home/hall/light'].map((it) => client.subscribe(it)),

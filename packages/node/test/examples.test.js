@@ -29,7 +29,9 @@ test('a service on two machines sends each reminder once', async () => {
     return Object.keys(all).length === 2 && all;
   });
   assert.match(sent.r0, /^web-[12]: call back$/);
-  assert.equal(services.flatMap(({ lines }) => lines.filter((line) => line.remind)).length, 2);
+  const reminders = () => services.flatMap(({ lines }) => lines.filter((line) => line.remind)).length;
+  await until('both are printed', () => reminders() >= 2);
+  assert.equal(reminders(), 2);
 });
 
 /** A folder with a cluster key, and the README's programs from a heading on under these names. */
