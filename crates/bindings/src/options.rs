@@ -126,7 +126,7 @@ macro_rules! derive_options {
             /// For programs of node-raft-over-mqtt 1.2.1: [`NodeBuilder::common_name`].
             common_name: Option<String>,
             requests: Option<SwitchOr<Vec<String>>>,
-            /// What a node without a cluster name announces as its program.
+            /// The name of the main script. A node without a cluster name publishes it, to detect a different program.
             program: Option<String>,
             /// How long the program may hang; false: for ever.
             stall_timeout: Option<SwitchOr<Millis>>,

@@ -1,6 +1,6 @@
 //! Ends the process if exclusive work cannot be stopped. [`OverrunTimer`] has the rules.
 //!
-//! It looks from a thread of its own, because the work may be blocking the node's runtime.
+//! The watchdog polls on its own thread, because the work may be blocking the node's runtime.
 
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -629,8 +629,8 @@ export class RaftNode extends State<NodeEvents> {
    * Gives up its locks and elections, hands the lead over if it has it, and stops. It first sends what was published,
    * unless the broker is away.
    *
-   * It waits for the work of {@link tryLead} and {@link whileElected}, unless that work has called it. A consumer's
-   * running handler gets 10 s to finish before its signal is aborted.
+   * It waits until the work of {@link tryLead} and {@link whileElected} has returned, so call it from outside that work.
+   * A consumer's running handler gets 10 s to finish before its signal is aborted.
    */
   stop(): Promise<void>;
   [Symbol.asyncDispose](): Promise<void>;

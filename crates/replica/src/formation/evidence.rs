@@ -48,7 +48,7 @@ pub(crate) struct Evidence {
     members: BTreeSet<Name>,
     /// Nodes of this node's cluster that have said that they store keys.
     peers_with_keys: BTreeSet<Name>,
-    /// Those of them that have since returned without state.
+    /// The nodes that had reported keys, and have since restarted with an empty data directory.
     emptied: BTreeSet<Name>,
     /// A member that knows of such peers, and their names.
     reported: Option<(Name, Vec<String>)>,

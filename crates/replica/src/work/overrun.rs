@@ -30,8 +30,8 @@ pub enum Overrun {
 
 /// Times one run of some work.
 ///
-/// It adds up the intervals between looks, and reads no clock. A process that was paused has not hung, and gets as much
-/// time afterwards as it had left.
+/// The timer adds up the watchdog's polling intervals instead of reading a clock, so the time in which the process was
+/// suspended does not count.
 #[derive(Clone, Debug, Default)]
 pub struct OverrunTimer {
     stuck_for: Option<Duration>,
@@ -74,7 +74,7 @@ mod tests {
         }
     }
 
-    /// Looks once a second at each state for so many seconds. Returns the first verdict, and its second.
+    /// Polls once a second, with each state lasting the given number of seconds. Returns the first overrun and its time.
     fn verdict(states: &[(WorkState, usize)]) -> Option<(usize, Overrun)> {
         let mut timer = OverrunTimer::default();
         let looks = (states.iter()).flat_map(|(state, count)| std::iter::repeat_n(*state, *count));
