@@ -167,7 +167,7 @@ fn the_intact_machine_of_a_pair_wins_over_an_image_that_boots_first() {
     take_image(&bench, a, "a");
     let machines =
         [("a", "--auto"), ("b", "--join")].map(|(id, plan)| boot_in_pair(&bench, id, plan));
-    await_status(&bench, "the loss of a or b");
+    await_status(&bench, "survives: the loss of a or b");
     put(&bench, "door");
     put(&bench, "gate");
     cut_power(&mut bench, machines);
@@ -193,7 +193,7 @@ fn a_stopped_service_stays_stopped_beside_a_new_disk() {
     let mut bench = Bench::start();
     let machines =
         [("a", "--auto"), ("b", "--join")].map(|(id, plan)| boot_in_pair(&bench, id, plan));
-    await_status(&bench, "the loss of a or b");
+    await_status(&bench, "survives: the loss of a or b");
     bench.ask_ok("service stop default");
     cut_power(&mut bench, machines);
     bench.replace_disk("a");
