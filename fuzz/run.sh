@@ -25,7 +25,7 @@ limits="-timeout=10 -rss_limit_mb=1024 -malloc_limit_mb=512 -max_len=4096"
 if [ "$seconds" = check ]; then
   # Nothing is linked, so libFuzzer is not compiled: any file that exists stands for it.
   export CUSTOM_LIBFUZZER_PATH=$PWD/Cargo.toml
-  CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$PWD/target} RUSTFLAGS="${RUSTFLAGS:-} --cfg fuzzing" cargo check --locked
+  CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$PWD/target} RUSTFLAGS="${RUSTFLAGS:-} --cfg fuzzing" cargo check --quiet --locked
   exit
 fi
 # libFuzzer is C++.
