@@ -469,6 +469,11 @@ impl Raft {
         self.commit_index.max(self.hard_state.committed)
     }
 
+    /// Whether the log reaches as far as the entries that a leader has announced as committed.
+    pub fn has_committed_entries(&self) -> bool {
+        self.leads() || self.log.last().index >= self.following.leader_commit
+    }
+
     /// Index and term of an entry in memory, or of the last one before those.
     pub fn position_at(&self, index: Index) -> Option<LogPosition> {
         self.log.position_at(index)

@@ -7,10 +7,10 @@
 //! | the retained topic `leader` | the members that store user keys | an operator gives them up, or they are ephemeral and back with empty disks |
 //! | the same, and retained statuses | a stopped cluster, which may have services | all its nodes are back with empty disks |
 //! | an empty node's hello | what that node has read on the topic `leader` | it no longer says so, or an operator gives them up |
-//! | a peer's hello | that the peer stores user keys | the cluster has a leader |
-//! | the same, if the peer has since returned without state | that the keys may be in another directory | the cluster has a leader, or an operator gives them up |
+//! | a peer's hello | that the peer stores user keys | this node has a leader's log |
+//! | the same, if the peer has since returned without state | that the keys may be in another directory | this node has a leader's log, or an operator gives them up |
 //! | a peer's hello that reports such a return | the same | it no longer does |
-//! | another data directory of this machine | that it holds user keys | the cluster has a leader |
+//! | another data directory of this machine | that it holds user keys | this node has a leader's log |
 //!
 //! Nodes that may replace their cluster (`split_brain/refound.rs`) ignore the second row. An operator can overrule all.
 //!
@@ -94,8 +94,8 @@ impl Evidence {
         self.reported = None;
     }
 
-    /// This node's cluster has a leader, whose log and hint replace older evidence.
-    pub(crate) fn on_leader(&mut self) {
+    /// This node has the log of its cluster's leader, which replaces older evidence.
+    pub(crate) fn on_leaders_log(&mut self) {
         self.peers_with_keys.clear();
         self.forget_emptied();
         self.on_disk = None;

@@ -287,7 +287,9 @@ impl Replica {
             self.consensus(input);
         }
         if self.cx.is_led() {
-            self.cx.lobby.evidence.on_leader();
+            if (self.cx.raft.as_ref()).is_some_and(Raft::has_committed_entries) {
+                self.cx.lobby.evidence.on_leaders_log();
+            }
             self.key_guard.on_leader(&self.cx);
             if self.cx.reaches_broker() {
                 self.key_guard.on_process_seen(self.cx.endpoint.incarnation);
