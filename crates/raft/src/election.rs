@@ -517,6 +517,9 @@ impl Raft {
                 },
             );
         }
+        if self.campaigns_before(from) {
+            return;
+        }
         let granted = term >= self.term() && request.last.is_up_to_date_with(self.log.last());
         let reply = PreVote {
             proposed_term: term.next(),
@@ -529,6 +532,13 @@ impl Raft {
         } else if term >= self.term() {
             self.end_first_wait();
         }
+    }
+
+    /// Whether `candidate` is the leader that has just fallen silent, and this voter is about to campaign. That node
+    /// has probably restarted, and would have to wait longer for its lease than a voter that has been listening.
+    fn campaigns_before(&self, candidate: NodeKey) -> bool {
+        let will_campaign = self.may_campaign() && self.can_stand() && !self.is_witness();
+        will_campaign && self.leader() == Some(candidate)
     }
 
     /// A voter with a shorter log has found no leader. It may be unable to win, so on a slow link this node does not
@@ -947,6 +957,20 @@ mod tests {
             hear(&mut raft, NodeKey(3), 3, Body::RequestVote(request()));
             let voted = raft.hard_state.voted_for == Some(NodeKey(3));
             assert_eq!(voted, granted, "{early} µs before");
+        }
+    }
+
+    #[test]
+    fn a_silent_leader_gets_no_pre_vote_before_this_voter_has_campaigned() {
+        for (from, answers) in [(PEER, false), (NodeKey(3), true)] {
+            let mut raft = voter();
+            raft.rank = Some(9);
+            heartbeat(&mut raft, 2);
+            persist(&mut raft, 1);
+            raft.now = raft.now + raft.options.election_timeout;
+            let effects = hear(&mut raft, from, 2, Body::RequestPreVote(request()));
+            let is_answer = |it: &Effect| matches!(it, Effect::Send { .. });
+            assert_eq!(effects.iter().any(is_answer), answers, "{from}");
         }
     }
 
