@@ -160,12 +160,7 @@ impl<'a> Site<'a> {
 
     fn on_take_over(&mut self, node: &'a str, at: u64) {
         let absent = match self.machine(node).disk {
-            Disk::Empty => {
-                let is_away = |it: &Machine| it.has_voted && it.started.is_none();
-                let voters = self.machines.iter().filter(|(_, it)| is_away(it));
-                let voters = voters.map(|(name, _)| (*name).to_owned());
-                voters.chain(self.absent(at)).collect()
-            }
+            Disk::Empty => self.old_cluster(at),
             _ => BTreeSet::new(),
         };
         // A majority that is left out can go on by itself, and cannot know that it is outdated.
@@ -201,7 +196,7 @@ impl<'a> Site<'a> {
         let is_unaware = any(|it| it.disk == Disk::Empty) && !has_sign
             || any(|it| it.disk == Disk::Restored) && !any(|it| it.disk == Disk::Current);
         if self.has_keys && is_unaware {
-            let absent = self.absent(time.start);
+            let absent = self.old_cluster(time.start);
             let loss = Loss::new(Exemption::NoCopyOrSign, time.start..time.start, absent);
             self.losses.push(loss);
         }
@@ -235,6 +230,14 @@ impl<'a> Site<'a> {
         let absent =
             machines.filter(|(name, it)| it.disk != Disk::Empty && !connected.contains(name));
         absent.map(|(name, _)| (*name).to_owned()).collect()
+    }
+
+    /// Returns the absent machines, and the voters that are off. Those have the log, even if they have seen no write.
+    fn old_cluster(&self, at: u64) -> BTreeSet<String> {
+        let is_away = |it: &Machine| it.has_voted && it.started.is_none();
+        let voters = self.machines.iter().filter(|(_, it)| is_away(it));
+        let voters = voters.map(|(name, _)| (*name).to_owned());
+        voters.chain(self.absent(at)).collect()
     }
 
     /// Returns the machines that have been able to reach the broker for long enough to be up to date.

@@ -110,6 +110,27 @@ fn an_empty_nodes_take_over_makes_two_clusters_only_if_a_voter_returns() {
 }
 
 #[test]
+fn a_start_without_a_sign_makes_two_clusters_only_if_a_voter_returns() {
+    let verdict_after = |voter: &str| {
+        let (node, voters) = ("b".to_owned(), vec![voter.to_owned()]);
+        let mut facts = vec![(22_000, Fact::Voters { node, voters })];
+        facts.extend(["a", "b", "c"].map(|node| (23_000, Fact::Down(node.into()))));
+        facts.extend([
+            (24_000, Fact::BrokerDown(Data::Empty)),
+            (24_500, Fact::BrokerUp),
+            (25_000, started("d")),
+            (50_000, started("b")),
+            wrote(98_000, 3),
+            (99_000, health(false, 0)),
+        ]);
+        let judgement = judge_site(false, &[restart("b", Data::Empty), facts]);
+        found("true-verdict.never-ok", &judgement)
+    };
+    assert!(verdict_after("b").is_empty());
+    assert_eq!(verdict_after("a").len(), 1);
+}
+
+#[test]
 fn empty_disks_excuse_a_loss_only_if_no_sign_of_the_keys_is_within_reach() {
     let after = |last_disk, broker| {
         durable(&[
