@@ -265,11 +265,10 @@ impl SplitBrain {
     }
 
     /// Whether this node's cluster has no leader and can do without the node. For `elect` without keys, that includes a
-    /// cluster one of whose voters leads another history, as after the majority's disks were restored.
+    /// cluster of which another history has a leader, as after the majority's disks were restored.
     fn is_stranded(&self, node: &Situation<'_>) -> bool {
         let mut others = self.others.all();
-        let has_left_us =
-            others.any(|(_, key, it)| it.is_fork && it.report.leads && node.is_voter(key));
+        let has_left_us = others.any(|(.., it)| it.is_fork && it.report.leads);
         node.is_stranded()
             || has_left_us && node.mode.is_elect() && !node.is_led && !node.cluster_has_keys()
     }
