@@ -96,6 +96,16 @@ pub(crate) fn session_time(plan: &Plan) -> u64 {
     round_trips * plan.longest_round_trip()
 }
 
+/// Returns the floor for a pause that follows the return of machines.
+///
+/// After a majority was down, the cluster may be new. A consumer then reads the copy of its attempts from the broker, and
+/// stores the record again.
+pub(crate) fn floor_after_return(plan: &Plan, event: Event) -> u64 {
+    let has_attempts = plan.consumer().is_some_and(|it| it.attempts.is_some());
+    let may_be_new = matches!(event.target(), Some(Target::All | Target::Standbys));
+    session_time(plan) + u64::from(has_attempts && may_be_new) * 3 * plan.longest_round_trip()
+}
+
 fn wait_for_safety(plan: &Plan, event: Event, lease: u64) -> Option<u64> {
     let (nodes, longest) = (plan.round_trips.len(), longest_lease(plan));
     let has_memory = !plan.options.ephemeral && !plan.options.replicas;

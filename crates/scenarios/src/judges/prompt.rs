@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use super::{Court, Span};
 use crate::exemption::Exemption;
-use crate::floor::{allowance, floor, longest_lease, loose_bound, session_time};
+use crate::floor::{allowance, floor, floor_after_return, longest_lease, loose_bound};
 use crate::history::{Fact, Phase};
 use crate::plan::{Event, Target};
 
@@ -79,7 +79,7 @@ impl Court<'_> {
         let (situation, floor) = match span.phase {
             // Work that had resumed stops again when the machines return.
             Phase::Event(event) if is_after_return && event.target().is_some() => {
-                ("return", session_time(self.plan))
+                ("return", floor_after_return(self.plan, event))
             }
             Phase::Event(event) => {
                 let Some(floor) = floor(&self.plan.at_step(span.step), event, span.lease) else {

@@ -550,6 +550,23 @@ fn only_a_wiped_broker_costs_a_consumer_one_more_reading() {
 }
 
 #[test]
+fn only_a_new_cluster_may_take_time_to_read_the_attempts_after_a_return() {
+    for (target, attempts, round_trips) in [
+        (Target::All, Some(2), 6),
+        (Target::Standbys, Some(2), 6),
+        (Target::All, None, 3),
+        (Target::Leader, Some(2), 3),
+    ] {
+        let plan = plan(Work::Consume(Consumer {
+            attempts,
+            ..Consumer::default()
+        }));
+        let floor = crate::floor::floor_after_return(&plan, Event::Crash { target, down: 100 });
+        assert_eq!(floor, round_trips * 80);
+    }
+}
+
+#[test]
 fn a_later_rollout_does_not_change_the_floor() {
     let mut plan = stored_plan("floor-of-a-later-failover-time");
     assert_longest_gap(&plan, 5_120, 11_400);
