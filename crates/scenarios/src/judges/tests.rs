@@ -249,6 +249,37 @@ fn an_outage_costs_no_dead_letter_after_not_now_and_no_uncounted_one_otherwise()
 }
 
 #[test]
+fn a_letter_may_be_only_in_the_log_if_its_message_has_ended_an_ephemeral_cluster() {
+    for (ephemeral, crashes, is_accepted) in [
+        (true, true, true),
+        (true, false, false),
+        (false, true, false),
+    ] {
+        let mut plan = plan(Work::Consume(Consumer {
+            ignores_letters: true,
+            ..Consumer::default()
+        }));
+        (plan.options.ephemeral, plan.steps[0].event) = (ephemeral, Event::Poison { crashes });
+        let warning = Fact::Log {
+            node: "a".into(),
+            is_warning: true,
+            message: "gave up the message".into(),
+        };
+        let history = [
+            phase(Phase::Start),
+            phase(Phase::Event(plan.steps[0].event)),
+            Fact::Published(2),
+            Fact::Received(vec![2]),
+            warning,
+            Fact::Handled(vec![3]),
+            phase(Phase::Stop),
+        ];
+        let findings = judge(&plan, &History((0..).zip(history).collect()));
+        assert_eq!(findings.is_empty(), is_accepted, "{findings:?}");
+    }
+}
+
+#[test]
 fn an_expired_message_may_vanish_but_not_reach_the_handler() {
     let expiry = (12_000, Fact::Expired(3..4));
     assert!(consumer(&[1, 2], std::slice::from_ref(&expiry)).is_empty());

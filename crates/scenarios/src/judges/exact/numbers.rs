@@ -124,7 +124,12 @@ impl Court<'_> {
         if letters.len() as u64 <= reported {
             return;
         }
-        if self.plan.has_overlap() && letters.len() <= self.warnings_of("gave up the message") {
+        // A message that crashes every node takes the count away with their disks.
+        let ends_cluster = self.plan.options.ephemeral
+            && (self.plan.events()).any(|it| it == Event::Poison { crashes: true });
+        if (self.plan.has_overlap() || ends_cluster)
+            && letters.len() <= self.warnings_of("gave up the message")
+        {
             return self.exempt(Exemption::LetterOnlyInLog);
         }
         let detail =
