@@ -133,7 +133,7 @@ impl Replica {
             && !self.split_brain.is_foreign(process.0)
         {
             let since = self.cx.consensus.leads_since;
-            self.split_brain.on_lease_released(since, self.cx.now);
+            self.split_brain.on_vouched(since, self.cx.now);
         }
         self.with_split_brain(|split, node, _| split.on_consensus(node, from, process, message));
         // The question is about the log as consensus has left it.

@@ -352,6 +352,16 @@ impl SplitBrain {
         }
     }
 
+    /// The former leader has released its lease to this node, which was elected at `since`.
+    pub(crate) fn on_vouched(&mut self, since: Time, now: Time) {
+        let before = self.contact.as_ref().map(|it| it.session.other_leader_at);
+        self.on_lease_released(since, now);
+        // It repeats that for a whole lease, although no other node has led since the election.
+        if let Some((contact, before)) = self.contact.as_mut().zip(before) {
+            contact.session.other_leader_at = before.max(Some(since));
+        }
+    }
+
     /// A node says that it is the exclusive leader.
     pub(crate) fn on_exclusive_leader(&mut self, leader: NodeKey, now: Time) {
         if let Some(Contact { session, .. }) = &mut self.contact
