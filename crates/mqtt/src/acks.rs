@@ -97,13 +97,13 @@ fn read(kind: u8, mut body: Bytes, is_v5: bool) -> Option<Ack> {
 }
 
 /// A Variable Byte Integer [MQTT 5, 1.5.5], and how many bytes it has.
-fn variable_integer(bytes: &[u8]) -> Option<(usize, usize)> {
+pub(crate) fn variable_integer(bytes: &[u8]) -> Option<(usize, usize)> {
     let digits = 1 + bytes.iter().take(4).position(|byte| byte & 0x80 == 0)?;
     let add = |sum: usize, byte: &u8| sum << 7 | usize::from(byte & 0x7F);
     Some((bytes[..digits].iter().rev().fold(0, add), digits))
 }
 
-fn properties(body: &mut Bytes) -> Option<Bytes> {
+pub(crate) fn properties(body: &mut Bytes) -> Option<Bytes> {
     let (length, digits) = variable_integer(body)?;
     body.advance(digits);
     (length <= body.len()).then(|| body.split_to(length))

@@ -1,6 +1,6 @@
 //! Both versions of MQTT behind one set of packets: those that a client at QoS 0 and 1 exchanges.
 //!
-//! The library's codecs do the bytes, but for the packets with reason codes (`acks`). What remains here is
+//! The library's codecs do the bytes, but for reason codes (`acks`) and a PUBLISH of MQTT 5 (`publish`). What remains here is
 //! the union of the two versions. Nothing from outside may panic here: the test below feeds
 //! mutated packets.
 
@@ -14,6 +14,7 @@ use crate::acks::{self, Ack};
 use crate::answer::Answer;
 use crate::options::{Qos, Will};
 use crate::persistent::Persistence;
+use crate::publish;
 use crate::reason::DisconnectReason;
 use crate::url::Credentials;
 
@@ -108,17 +109,6 @@ impl Properties {
         texts + data + self.expiry_seconds.map_or(0, |_| 5)
     }
 
-    fn of_v5(properties: Option<v5::PublishProperties>) -> Properties {
-        let properties = properties.unwrap_or_default();
-        Properties {
-            response_topic: properties.response_topic,
-            correlation_data: properties.correlation_data,
-            expiry_seconds: properties.message_expiry_interval,
-            content_type: properties.content_type,
-            user_properties: properties.user_properties,
-        }
-    }
-
     fn to_v5(&self) -> Option<v5::PublishProperties> {
         if *self == Properties::default() {
             return None;
@@ -197,6 +187,15 @@ impl Codec {
     ) -> Result<Option<Received>, DisconnectReason> {
         if let Some(ack) = acks::take(buffer, self.protocol == Protocol::V5, self.max_incoming) {
             return received_ack(ack).map(Some);
+        }
+        if self.protocol == Protocol::V5
+            && let Some((head, length)) = publish::lengths(buffer, self.max_incoming)
+        {
+            let packet = buffer.split_to(head + length).freeze();
+            let read = publish::read(packet[0], packet.slice(head..));
+            return read
+                .map(Some)
+                .ok_or_else(|| protocol_error("a malformed publish"));
         }
         // The library says `InsufficientBytes` of a packet that has not all arrived, which stays in
         // the buffer, and of a whole packet too short for its fields, which is taken out.
@@ -486,17 +485,6 @@ fn received_v5(packet: v5::Packet) -> Result<Received, DisconnectReason> {
             connack.session_present,
             connack.properties.as_ref(),
         )),
-        v5::Packet::Publish(publish) => Received::Publish {
-            subscription_ids: (publish.properties.as_ref())
-                .map_or_else(Vec::new, |it| it.subscription_identifiers.clone()),
-            packet_id: (publish.qos != m5::QoS::AtMostOnce).then_some(publish.pkid),
-            is_qos_2: publish.qos == m5::QoS::ExactlyOnce,
-            topic: topic(&publish.topic)?,
-            duplicate: publish.dup,
-            payload: publish.payload,
-            retain: publish.retain,
-            properties: Properties::of_v5(publish.properties),
-        },
         v5::Packet::PubRel(release) => Received::PubRel(release.pkid),
         v5::Packet::PingResp => Received::PingResp,
         other => return Err(unexpected(&other.packet_type())),

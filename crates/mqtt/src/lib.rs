@@ -81,6 +81,7 @@ mod oversize;
 mod persistent;
 mod progress;
 mod proxy;
+mod publish;
 mod queue;
 mod reason;
 mod redact;
