@@ -7,13 +7,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use mqtt::{Event, Events, Incoming, Options, Persistence, Publisher, Qos, SessionSetup};
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 /// How long any one answer may take.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The least time by which a queued message may arrive after a later one.
 const OVERTAKING: Duration = Duration::from_secs(1);
+
+/// The pause after a CONNECT that was refused.
+const CONNECT_PAUSE: Duration = Duration::from_millis(1_100);
 
 const PERSISTENCE: Persistence = Persistence::new(Duration::from_mins(5), 1 << 20);
 
@@ -40,15 +43,15 @@ impl SessionTrial {
 
     async fn publish_while_absent(&self) -> Option<bool> {
         let ([id, other_id], started) = (&self.client_ids, Instant::now());
-        let mut absent = Client::connect(self.persistent(), id).await?;
+        let mut absent = Client::reconnect(self.persistent(), id).await?;
         absent.subscribe(&self.topic).await?;
         absent.publisher.disconnect_within(ANSWER_TIMEOUT).await;
 
-        let sender = Client::connect(self.options.clone(), other_id).await?;
+        let sender = Client::reconnect(self.options.clone(), other_id).await?;
         self.publish(&sender).await?;
         sender.publisher.disconnect().await;
 
-        let mut resumed = Client::connect(self.persistent(), id).await?;
+        let mut resumed = Client::reconnect(self.persistent(), id).await?;
         let mut keeps = resumed.publisher.is_resumed();
         if keeps {
             // A second message tells a broker that has queued nothing from a slow one, and from a forbidden topic.
@@ -89,7 +92,7 @@ impl SessionTrial {
         let mut options = self.persistent();
         // A test of dots in topics would connect to the session first, and take its messages.
         options.test_topic = None;
-        let mut first = Client::connect(options.clone(), &self.client_ids[1]).await?;
+        let mut first = Client::reconnect(options.clone(), &self.client_ids[1]).await?;
         first.subscribe(&self.topic).await?;
         let (one, two) = tokio::join!(self.publish(&first), self.publish(&first));
         one.and(two)?;
@@ -102,7 +105,7 @@ impl SessionTrial {
         first.publisher.settled().await.then_some(())?;
         first.publisher.disconnect_within(ANSWER_TIMEOUT).await;
 
-        let mut second = Client::connect(options, &self.client_ids[1]).await?;
+        let mut second = Client::reconnect(options, &self.client_ids[1]).await?;
         let (mut is_in_sequence, mut repeats) = (second.publisher.is_resumed(), 0);
         self.publish(&second).await?;
         while is_in_sequence {
@@ -121,7 +124,7 @@ impl SessionTrial {
     /// Returns whether a client of MQTT 3.1.1 gets a copy of a message for each filter that matches. With MQTT 5 there is
     /// no result.
     pub async fn sends_copies(&self) -> Option<bool> {
-        let mut client = Client::connect(self.options.clone(), &self.client_ids[1]).await?;
+        let mut client = Client::reconnect(self.options.clone(), &self.client_ids[1]).await?;
         let mut has_copy = None;
         if !client.publisher.is_v5() {
             client.subscribe(&self.topic).await?;
@@ -152,7 +155,7 @@ impl SessionTrial {
 
     /// A clean session replaces the persistent one.
     async fn remove_session(&self, id: &str) {
-        if let Some(cleaner) = Client::connect(self.options.clone(), id).await {
+        if let Some(cleaner) = Client::reconnect(self.options.clone(), id).await {
             cleaner.publisher.disconnect().await;
         }
     }
@@ -179,6 +182,15 @@ impl Client {
         let mut client = Client { publisher, events };
         while !matches!(client.next().await?, Event::Connected { .. }) {}
         Some(client)
+    }
+
+    /// Like `connect`, for a client id that may just have been used. Some brokers take one CONNECT a second for each.
+    async fn reconnect(options: Options, id: &str) -> Option<Client> {
+        if let Some(client) = Client::connect(options.clone(), id).await {
+            return Some(client);
+        }
+        sleep(CONNECT_PAUSE).await;
+        Client::connect(options, id).await
     }
 
     async fn subscribe(&mut self, filter: &str) -> Option<()> {
