@@ -31,6 +31,9 @@ struct State {
     bridge: Option<mpsc::UnboundedSender<Message>>,
 }
 
+/// Mosquitto's default for `max_inflight_messages`.
+const MOSQUITTO_IN_FLIGHT: u16 = 20;
+
 /// The number of no client.
 const BRIDGE: ClientNumber = ClientNumber(0);
 
@@ -144,7 +147,11 @@ impl Hub {
         let before = state.names.insert(name.clone(), number);
         let session = before.and_then(|before| state.take_over(before));
         let session = session.filter(|_| !connect.clean_start);
-        let mut outbox = Outbox::new(protocol, connect.receive_maximum, connect.max_packet);
+        let in_flight = match (protocol, state.quirks.queue_limit) {
+            (Protocol::V311, Some(_)) => MOSQUITTO_IN_FLIGHT,
+            _ => connect.receive_maximum,
+        };
+        let mut outbox = Outbox::new(protocol, in_flight, connect.max_packet);
         outbox.tell(Control::Connected {
             assigned: is_assigned.then_some(assigned.as_str()),
             session_present: session.is_some(),
@@ -273,7 +280,7 @@ impl Hub {
             outbox.tell(Control::Subscribed { packet_id, granted });
             retained
                 .into_iter()
-                .for_each(|message| outbox.push(message, 1));
+                .for_each(|message| outbox.push(message, 1, None));
         });
     }
 
@@ -310,7 +317,8 @@ impl State {
             };
             for wishes in wishes.chunks(per_copy) {
                 let copy = copy_for(&message, wishes);
-                self.with(number, |outbox| outbox.push(copy, wishes.len()));
+                let limit = self.quirks.queue_limit;
+                self.with(number, |outbox| outbox.push(copy, wishes.len(), limit));
             }
         }
         if message.retain && !self.quirks.retains_nothing {

@@ -60,7 +60,7 @@ impl Outbox {
     ///
     /// Packet ids are given out as by Mosquitto, on which consumers rely: in sequence, and also to messages that are
     /// dropped. With MQTT 3.1.1 those include the copies for further subscriptions.
-    pub(super) fn push(&mut self, message: Message, filters: usize) {
+    pub(super) fn push(&mut self, message: Message, filters: usize, queue_limit: Option<usize>) {
         let id = next_id(self.backlog.last_id);
         if message.qos != QoS::AtMostOnce {
             let copies = if self.protocol == Protocol::V311 {
@@ -70,7 +70,8 @@ impl Outbox {
             };
             self.backlog.last_id = (1..copies).fold(id, |id, _| next_id(id));
         }
-        if self.bytes.len().max(self.backlog.bytes) > MAX_BYTES {
+        let is_full = queue_limit.is_some_and(|it| self.backlog.waiting.len() >= it);
+        if is_full || self.bytes.len().max(self.backlog.bytes) > MAX_BYTES {
             return;
         }
         if message.qos != QoS::AtMostOnce {

@@ -12,6 +12,9 @@ pub struct BrokerQuirks {
     pub restarts_packet_ids: bool,
     /// The largest payload, which the broker does not announce. It refuses a larger one, or with MQTT 3.1.1 hangs up.
     pub size_limit: Option<usize>,
+    /// How many messages with QoS 1 wait for a client, beyond those that were sent. Further ones are dropped. Clients of
+    /// MQTT 3.1.1 get 20 at a time. An unconfigured Mosquitto has a limit of 1,000.
+    pub queue_limit: Option<usize>,
     /// The broker says that it retains no messages, and hangs up at one.
     pub retains_nothing: bool,
     /// `$SYS/broker/version` says that this is Mosquitto. Otherwise `$SYS` is hidden, as behind most access lists.

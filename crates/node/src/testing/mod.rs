@@ -42,7 +42,7 @@
 //!
 //! # The broker
 //!
-//! The broker's queues have no limit, unlike Mosquitto's. It does not queue messages that were published with QoS 0.
+//! The broker's queues have no limit unless [`BrokerQuirks`] sets one. It does not queue messages that were published with QoS 0.
 //! [`TestCluster::set_broker_quirks`] makes it behave like other brokers.
 //!
 //! # Real time
