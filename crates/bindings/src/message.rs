@@ -163,6 +163,7 @@ pub(crate) struct ConsumerOptions {
     retained: Option<bool>,
     retain_as_published: Option<bool>,
     availability: Option<String>,
+    standbys_listen: Option<bool>,
 }
 
 impl ConsumerOptions {
@@ -172,6 +173,7 @@ impl ConsumerOptions {
         }
         let mut options = ConsumeOptions::default()
             .exactly_once(self.exactly_once == Some(true))
+            .standbys_listen(self.standbys_listen != Some(false))
             .retained(self.retained == Some(true))
             .retain_as_published(self.retain_as_published == Some(true));
         if let Some(limit) = self.batch {

@@ -232,6 +232,7 @@ consumer/options.rs   timeout             timeout
 consumer/options.rs   dead_letter         deadLetter
 consumer/options.rs   retained            retained
 consumer/options.rs   retain_as_published retainAsPublished
+consumer/options.rs   standbys_listen standbysListen
 consumer/options.rs   availability        availability
 members.rs            admin               members
 members.rs            members             members

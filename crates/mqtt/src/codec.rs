@@ -427,10 +427,10 @@ fn connect_v5(connect: &Connect<'_>, codec: &Codec) -> v5::Packet {
         None => v5::ConnectAuth::None,
     };
     let mut properties = v5::ConnectProperties::new();
-    let clean_start = codec.persistence.is_none();
+    let clean_start = codec.persistence.is_none_or(|it| it.is_clean);
     properties.max_packet_size = u32::try_from(codec.max_incoming)
         .ok()
-        .filter(|max| clean_start && *max <= MAX_ANNOUNCED_PACKET);
+        .filter(|max| codec.persistence.is_none() && *max <= MAX_ANNOUNCED_PACKET);
     properties.receive_maximum = Some(codec.persistence.map_or(RECEIVE_MAXIMUM, |it| it.window));
     properties.session_expiry_interval = codec.persistence.map(Persistence::expiry_secs);
     let packet = v5::Connect {
@@ -445,7 +445,7 @@ fn connect_v5(connect: &Connect<'_>, codec: &Codec) -> v5::Packet {
 fn connect_v311(connect: &Connect<'_>, codec: &Codec) -> v311::Packet {
     let mut packet = v311::Connect::new(connect.client_id);
     packet.keep_alive = connect.keep_alive_secs;
-    packet.clean_session = codec.persistence.is_none();
+    packet.clean_session = codec.persistence.is_none_or(|it| it.is_clean);
     packet.last_will = connect.will.map(|will| v311::LastWill {
         topic: will.topic.clone(),
         message: will.payload.clone(),

@@ -28,6 +28,8 @@ pub struct Persistence {
     /// Whether the messages that wait in a resumed session count as possible repeats, unless the first has a DUP flag.
     /// With MQTT 3.1.1 they always do. A broker can lose those flags in a restart, as Mosquitto's SQLite plugin does.
     pub doubts_dup_flags: bool,
+    /// Whether the session begins empty. With an `expiry` of zero it then ends with its connection.
+    pub is_clean: bool,
 }
 
 impl Persistence {
@@ -39,6 +41,7 @@ impl Persistence {
             window: 256,
             retain_as_published: false,
             doubts_dup_flags: false,
+            is_clean: false,
         }
     }
 

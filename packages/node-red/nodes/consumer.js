@@ -139,6 +139,7 @@ function consumeOptions(config) {
   return {
     timeout: milliseconds(config, 'timeout') ?? DEFAULT_TIMEOUT,
     ...filled({ retained: config.retained, availability: config.availability }),
+    standbysListen: !config.metered,
     ...(config.deadLetter && { deadLetter: config.deadLetter, attempts: number(config, 'attempts') }),
   };
 }

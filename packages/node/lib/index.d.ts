@@ -320,6 +320,8 @@ export interface ConsumeOptions extends Cancel {
   retained?: boolean;
   /** Sets a message's `retained` if its publisher has. Needs MQTT 5. */
   retainAsPublished?: boolean;
+  /** `false` sends each message only to the leader, for metered links. A failover then loses messages with QoS 0. */
+  standbysListen?: boolean;
   /** A topic that retains `online` while the consumer runs on some node, and `offline` otherwise. */
   availability?: string;
 }

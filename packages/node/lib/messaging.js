@@ -31,6 +31,7 @@ const CONSUME_OPTIONS = [
   'attempts',
   'retained',
   'retainAsPublished',
+  'standbysListen',
   'availability',
 ];
 

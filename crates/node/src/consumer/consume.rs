@@ -9,9 +9,11 @@ use std::fmt::Display;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use replica::consumer::BatchSize;
+use mqtt::Incoming;
+use replica::consumer::{BatchSize, Signal};
 use replica::{Action, ConsumerProgress, KeyRange, Step, Transaction};
 
+use super::listener::{Listener, MARKS, REPORTS};
 use super::stored_attempts::{COPY, PASS_COPY};
 use super::{ConsumeOptions, Output, exact, handling};
 use crate::brokers::setup::{checked, plain_session};
@@ -35,9 +37,10 @@ const UNSEEN_DROPS: &str = "this broker does not show when it drops messages, so
 impl RaftNode {
     /// Calls `handler` for each message that matches `filters`, whenever this node is the leader.
     ///
-    /// Call this on every node with the same `name`, which follows the rules for a node's name. Each message that was
-    /// published with QoS 1 or 2 is handled **at least once and in order**, as long as the broker keeps it. It is
-    /// acknowledged when the handler has returned `Ok` and the broker has accepted what the handler published.
+    /// Call this on every node with the same `name`, which follows the rules for a node's name. Each message is handled
+    /// **at least once and in order**, if the broker has kept it or the next leader
+    /// [has heard it](ConsumeOptions::standbys_listen). It is acknowledged when the handler has returned `Ok` and the
+    /// broker has accepted what the handler published.
     ///
     /// ```no_run
     /// # async fn example(node: raft_over_mqtt::RaftNode) -> Result<(), Box<dyn std::error::Error>> {
@@ -60,7 +63,8 @@ impl RaftNode {
     /// A message whose [expiry](crate::messaging::Properties::expiry_seconds) passes before its call is skipped, and counted.
     ///
     /// The broker collects messages from the moment that a leader first subscribes, so a consumer gets no retained
-    /// messages from before. It buffers 32 MiB, and about as much again in a batch, and leaves the rest at the broker.
+    /// messages from before. It reads 32 MiB ahead in its session, and about as much again in a batch. Its second
+    /// subscription keeps 64 MiB, and the rest is left at the broker.
     /// `docs/messaging.md` lists the limits of brokers, above all the length of their queues.
     ///
     /// This returns `Ok` when the node is shut down. If it is dropped, and the node has no other work, the node leads
@@ -222,6 +226,9 @@ pub(super) struct Consumer {
     pub(super) endpoint: Arc<Endpoint>,
     /// The node's topic for itself. Every access list allows it, and nodes ignore empty messages there.
     pub(super) own_topic: String,
+    pub(super) listener: Listener,
+    /// The start of the consumer's own topics.
+    pub(super) topic_stem: String,
     /// How often each kind of warning has occurred.
     warnings: Mutex<HashMap<&'static str, u64>>,
     limits: Mutex<Limits>,
@@ -248,7 +255,10 @@ impl Consumer {
                 "a consumer needs exactly one broker, since its session and its messages exist only there. Reach a broker cluster through one address, such as its load balancer",
             ));
         }
+        let client_id = client_id(node, &name);
         Ok(Consumer {
+            listener: Listener::new(),
+            topic_stem: format!("{}/consumers/{client_id}", node.topic_root()),
             node: node.clone(),
             name,
             filters,
@@ -288,8 +298,17 @@ impl Consumer {
                 && [exact::STAMP, COPY, PASS_COPY]
                     .iter()
                     .all(|it| topic != self.topic(it))
+                // Two consumers of such topics would otherwise report each other's reports without end.
+                && !topic.ends_with(MARKS)
+                && !topic.ends_with(REPORTS)
         };
         is_below_root(topic) && !is_asked_for() || self.options.own_topics().any(|it| it == topic)
+    }
+
+    /// Returns the signal in a message on the consumer's topics for marks and reports.
+    pub(super) fn signal(&self, message: &Incoming) -> Option<Signal> {
+        let suffix = message.topic.strip_prefix(&self.topic_stem)?;
+        Signal::parse(&message.payload).filter(|_| [MARKS, REPORTS].contains(&suffix))
     }
 
     /// Turns an error that the next connection may not have into `None`, and gives up this connection.
@@ -399,11 +418,8 @@ impl Consumer {
         }
     }
 
-    /// The same on all nodes, and in all releases. The checksum tells clusters apart.
     pub(super) fn client_id(&self) -> String {
-        let path = format!("{}/{}", self.node.topic_root(), self.name);
-        let name = self.name.replace(|c: char| !c.is_ascii_alphanumeric(), "-");
-        format!("consumer-{name}-{:08x}", crc32fast::hash(path.as_bytes()))
+        client_id(&self.node, &self.name)
     }
 
     /// The key that lists the filters of the session.
@@ -450,6 +466,13 @@ impl Consumer {
             _ => format!("{} ({count} times so far)", text()),
         })
     }
+}
+
+/// The same on all nodes, and in all releases. The checksum tells clusters apart.
+fn client_id(node: &RaftNode, name: &str) -> String {
+    let path = format!("{}/{name}", node.topic_root());
+    let name = name.replace(|c: char| !c.is_ascii_alphanumeric(), "-");
+    format!("consumer-{name}-{:08x}", crc32fast::hash(path.as_bytes()))
 }
 
 /// Sorts the filters, and removes those that another one covers, since a broker may send a copy for each.

@@ -6,7 +6,7 @@
 //!
 //! When a rollout replaces a filter by one that overlaps it, a single SUBSCRIBE adds the new filter and lowers the old one
 //! to QoS 0. From that instant the old filter's copies can be told by their QoS, until it is removed. Messages that
-//! are published with QoS 0 in that round trip are lost, as in the rest of the failover.
+//! are published with QoS 0 in that round trip are filled in from the buffer.
 //!
 //! A broker without identifiers sends its copies one after the other, so these can only be suspected.
 

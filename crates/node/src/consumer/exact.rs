@@ -5,13 +5,14 @@
 use std::time::Duration;
 
 use mqtt::Events;
-use replica::consumer::{Receipt, Receipts};
+use replica::consumer::{Receipt, Receipts, Report};
 use replica::{Action, KeyRange, RangeRequest, Transaction};
 
 use super::Output;
 use super::consume::Consumer;
 use super::loss_watch::LossWatch;
 use super::retained::SideConnection;
+use super::window::Call;
 use crate::brokers::setup::random;
 use crate::error::messaging::MessagingError;
 use crate::error::{Error, Result};
@@ -123,14 +124,17 @@ impl Exact {
         consumer: &Consumer,
         out: &Output,
         mut changes: Transaction,
-        stamp: Option<u64>,
-        messages: Vec<(u16, u32)>,
+        call: &Call,
+        (messages, reports): (Vec<(u16, u32)>, Vec<Report>),
     ) -> Result<bool> {
         settled(out).await?;
-        let is_divisible = messages.len() > 1;
-        let receipt = stamp
-            .filter(|_| !messages.is_empty())
+        let is_divisible = call.count > 1;
+        let mut receipt = (call.stamp)
+            .filter(|_| !(messages.is_empty() && reports.is_empty()))
             .map(|it| self.receipts.receipt(it, messages));
+        if let Some(receipt) = &mut receipt {
+            receipt.reports = reports;
+        }
         let record = receipt
             .iter()
             .map(|it| serde_json::to_vec(it).expect("a receipt is plain data"));

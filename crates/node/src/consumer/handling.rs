@@ -28,6 +28,7 @@ pub(super) async fn run<T, E: From<Error> + Display>(
     argument: fn(Vec<Message>) -> T,
     mut handler: impl AsyncFnMut(T, Output) -> Result<(), E>,
 ) -> Result<(), E> {
+    let consumer = Arc::new(consumer);
     let node = &consumer.node;
     let worker = Worker::consuming(node, &consumer.name, &consumer.filters).await;
     let worker = worker.ok_or_else(|| consumer.already_running())?;
@@ -35,6 +36,7 @@ pub(super) async fn run<T, E: From<Error> + Display>(
     // On a standby too. The test would delay an exact count's failover, and the report of what any failover has lost.
     let (endpoint, topic) = (Arc::clone(&consumer.endpoint), consumer.own_topic.clone());
     rt::spawn(boxed(BrokerTraits::test_ids_ahead(endpoint, topic)));
+    let _listening = consumer.start_listening();
     let mut inbox = Box::new(Inbox::new(&consumer));
     tokio::select! {
         biased;

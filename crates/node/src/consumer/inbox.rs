@@ -20,6 +20,7 @@ use replica::Step;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep};
 
+use super::catch_up::CatchUp;
 use super::consume::Consumer;
 use super::copies::{Copies, Kind, Packet};
 use super::exact::{Exact, STAMP, round_trip, settled};
@@ -27,8 +28,10 @@ use super::idle_check::{IdleAction, IdleCheck};
 use super::inbox_connection::{
     Connection, availability, report_unreachable, session_options, until_connected,
 };
+use super::listener::MARKS;
 use super::loss_watch::LossWatch;
 use super::prepared::Prepared;
+use super::progress::Progress;
 use super::recorded_filters::RecordedFilters;
 use super::window::Window;
 use super::{MAX_INCOMING, Output};
@@ -36,7 +39,7 @@ use crate::boxed::{Boxed, boxed};
 use crate::clock;
 use crate::error::messaging::MessagingError;
 use crate::error::{Error, Result};
-use crate::messaging::message::PROPERTIES_DROPPED;
+use crate::messaging::message::{PROPERTIES_DROPPED, checksum};
 use crate::messaging::time_slice::TimeSlice;
 use crate::messaging::traits::BrokerTraits;
 use crate::node::leadership::Leadership;
@@ -109,11 +112,14 @@ impl<'a> Inbox<'a> {
         if let Some(connection) = &mut self.connection {
             // The successor could not see a gap before its first message. An inactive connection has discarded some.
             if connection.window.out.is_active()
+                && !connection.is_backed_up(self.consumer)
                 && let Some(Event::Message(next)) = connection.events.try_next()
             {
                 self.losses
                     .on_message(&next.topic, next.packet_id, next.duplicate);
             }
+            connection.window.end_reports().await;
+            self.losses.on_merge_ended();
             self.losses
                 .report(|| connection.window.out.kv(), false)
                 .await;
@@ -154,6 +160,7 @@ impl<'a> Inbox<'a> {
                     event => event,
                 }
             } else if connection.has_overflowed && out.is_active() {
+                connection.window.end_reports().await;
                 self.close().await;
                 continue;
             } else {
@@ -161,7 +168,7 @@ impl<'a> Inbox<'a> {
             };
             match event {
                 Some(event) => self.dispatch(event, &out).await?,
-                None => self.on_silence(&out).await,
+                None => self.on_silence(&out).await?,
             }
         }
     }
@@ -183,18 +190,18 @@ impl<'a> Inbox<'a> {
     }
 
     /// The backlog has ended. Subscribes next if that was put off, and otherwise checks for losses and a dead connection.
-    async fn on_silence(&mut self, out: &Output) {
-        if let Some(at) = self
-            .connection
-            .as_mut()
-            .and_then(|it| it.subscribe_by.as_mut())
-        {
+    async fn on_silence(&mut self, out: &Output) -> Result<()> {
+        let connection = self.connection.as_mut().expect("`receive` has connected");
+        let paused = Box::pin(connection.on_pause(self.consumer)).await;
+        self.consumer.unless_interrupted(paused, out)?;
+        if let Some(at) = &mut connection.subscribe_by {
             *at = Instant::now();
-            return;
+            return Ok(());
         }
         self.losses.on_pause(out.publisher());
         self.losses.report(|| out.kv(), false).await;
         self.check_idle(out);
+        Ok(())
     }
 
     /// Handles one event of the connection.
@@ -219,6 +226,12 @@ impl<'a> Inbox<'a> {
                 connection.window.skip(packet_id);
             }
             Event::Overflowed => connection.has_overflowed = true,
+            // The next connection fills them in.
+            Event::Dropped { .. } if connection.is_backed_up(self.consumer) => {
+                connection.has_overflowed = true;
+            }
+            Event::Subscribed { filter } | Event::SubscribeRefused { filter, .. }
+                if filter == self.consumer.topic(MARKS) => {}
             // Any further subscription is that of the marker.
             Event::SubscribeRefused { .. } if connection.pending == 0 => {}
             Event::Subscribed { .. } if connection.pending == 0 => {
@@ -285,24 +298,30 @@ impl<'a> Inbox<'a> {
                 message.topic
             ));
         }
-        let packet_id = message.packet_id;
-        self.losses
-            .on_message(&message.topic, packet_id, message.duplicate);
+        let (consumer, packet_id) = (self.consumer, message.packet_id);
+        let follows_gap = (self.losses).on_message(&message.topic, packet_id, message.duplicate);
+        if let Some(connection) = self.connection.as_mut().filter(|_| follows_gap) {
+            let next = checksum(&message.topic, &message.payload);
+            let filling = Box::pin(connection.on_gap(consumer, &mut self.losses, next));
+            consumer.unless_interrupted(filling.await, out)?;
+        }
         let is_wanted = kind != Kind::Copy && self.is_wanted(&message, out).await;
         self.losses.report(|| out.kv(), true).await;
-        let Some(Connection {
-            window, awaits_ack, ..
-        }) = &mut self.connection
-        else {
+        let Some(connection) = &mut self.connection else {
             return Ok(());
         };
-        *awaits_ack |= packet_id.is_some();
-        self.consumer
-            .unless_interrupted(window.expire_receipt(self.consumer, packet_id).await, out)?;
-        match is_wanted {
-            true => window.push(self.consumer, &mut self.losses, message),
-            false => window.skip(packet_id),
+        connection.awaits_ack |= packet_id.is_some();
+        let expired = connection.window.expire_receipt(consumer, packet_id).await;
+        consumer.unless_interrupted(expired, out)?;
+        if is_wanted {
+            let pushed = connection.push(consumer, &mut self.losses, message).await;
+            return consumer.unless_interrupted(pushed, out).map(drop);
         }
+        if let Some(signal) = consumer.signal(&message).filter(|_| kind != Kind::Copy) {
+            let taken = Box::pin(connection.on_signal(consumer, &mut self.losses, &signal)).await;
+            consumer.unless_interrupted(taken, out)?;
+        }
+        connection.window.skip(packet_id);
         Ok(())
     }
 
@@ -325,10 +344,14 @@ impl<'a> Inbox<'a> {
             let (publisher, mut events) = mqtt::connect(options, move |_| setup.clone())?;
             let (consumer, kv) = (self.consumer, leadership.kv());
             let connecting = async {
+                let warn =
+                    |reason: &_| consumer.warn_rarely("connect", || format!("{reason}; retrying"));
                 tokio::select! {
-                    connected = until_connected(consumer, &mut events) => connected,
+                    connected = until_connected(&mut events, warn) => connected?,
                     never = report_unreachable(consumer) => match never {},
                 }
+                consumer.await_listener().await;
+                Result::Ok(())
             };
             let fetching = async {
                 let prepared = Box::pin(Prepared::fetch(consumer, &kv));
@@ -354,6 +377,7 @@ impl<'a> Inbox<'a> {
                 awaits_ack: false,
                 has_overflowed: false,
                 idle: IdleCheck::default(),
+                catch_up: None,
             };
             if let Some(prepared) = consumer.unless_interrupted(prepared, &out)?
                 && out.is_active()
@@ -378,6 +402,12 @@ impl<'a> Inbox<'a> {
         self.has_begun &= publisher.is_resumed();
         let (is_beginning, will) = (options.retained && !self.has_begun, availability(options));
         let (packets, plain) = self.plan_subscriptions(publisher);
+        let is_subscribing_anew = !publisher.is_resumed() || !was_subscribed && !packets.is_empty();
+        let committed = prepared.exact.as_ref().map(|(it, _)| &it.reports[..]);
+        connection.window.progress =
+            Progress::begin(consumer, &out, committed.unwrap_or_default()).await?;
+        connection.catch_up =
+            (CatchUp::begin(consumer, &mut connection.window, true).await?).map(Box::new);
         let subscribing = async {
             let may_wait = was_subscribed && !publisher.is_v5();
             if let Some(loaded) = prepared.exact {
@@ -394,6 +424,9 @@ impl<'a> Inbox<'a> {
             } else {
                 connection.subscribe(packets, plain)?;
             }
+            connection
+                .follow_marks(consumer, is_subscribing_anew)
+                .await?;
             // So that no message is missed which follows the birth or the retained messages.
             if !was_subscribed && (is_beginning || will.is_some()) {
                 publisher.flushed_unless_ended().await;
@@ -533,7 +566,7 @@ impl<'a> Inbox<'a> {
                 return false;
             }
         }
-        if message.packet_id.is_none() {
+        if message.packet_id.is_none() && !consumer.may_listen() {
             self.consumer.warn_rarely("qos", || format!(
                 "a message on {topic:?} arrived with QoS 0, and a failover can lose such messages; \
                  publish with QoS 1, or set Mosquitto's upgrade_outgoing_qos true"

@@ -3,13 +3,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use mqtt::{Event, Events, Persistence, Qos};
+use mqtt::{DisconnectReason, Event, Events, Incoming, Persistence, Qos};
 use replica::Step;
+use replica::consumer::Signal;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::catch_up::{CatchUp, Parts};
 use super::consume::Consumer;
 use super::copies::Packet;
 use super::idle_check::IdleCheck;
+use super::listener::MARKS;
+use super::loss_watch::LossWatch;
 use super::window::Window;
 use super::{ConsumeOptions, MAX_INCOMING};
 use crate::error::{Error, Result};
@@ -48,18 +52,20 @@ pub(super) struct Connection {
     /// No further message follows on this connection.
     pub(super) has_overflowed: bool,
     pub(super) idle: IdleCheck,
+    pub(super) catch_up: Option<Box<CatchUp>>,
 }
 
-pub(super) async fn until_connected(consumer: &Consumer, events: &mut Events) -> Result<()> {
+pub(super) async fn until_connected(
+    events: &mut Events,
+    on_retry: impl Fn(&DisconnectReason),
+) -> Result<()> {
     loop {
         match events.next().await.ok_or(Error::Closed)? {
             Event::Connected { .. } => return Ok(()),
             Event::Disconnected { reason, .. } if reason.is_permanent() => {
                 return Err(reason.into());
             }
-            Event::Disconnected { reason, .. } => {
-                consumer.warn_rarely("connect", || format!("{reason}; retrying"))
-            }
+            Event::Disconnected { reason, .. } => on_retry(&reason),
             _ => {}
         }
     }
@@ -96,6 +102,127 @@ impl Connection {
         }
         let subscribed = publisher.subscribe(plain.into_iter().map(|it| (it, Qos::AtLeastOnce)));
         subscribed.map_err(|error| call_error(error.into(), ""))
+    }
+
+    /// Subscribes to the marks, and sends the one up to which the connection catches up. Call this after `subscribe`.
+    ///
+    /// With `must_wait`, the mark could overtake a subscription that the session lacks so far.
+    pub(super) async fn follow_marks(
+        &mut self,
+        consumer: &Consumer,
+        must_wait: bool,
+    ) -> Result<()> {
+        let (topic, publisher) = (consumer.topic(MARKS), self.window.out.publisher());
+        if self.window.progress.is_some() && !consumer.matches(&topic) {
+            let subscribed = publisher.subscribe([(topic, Qos::AtLeastOnce)]);
+            subscribed.map_err(|error| call_error(error.into(), ""))?;
+        } else if self.window.progress.is_some() {
+            publisher.unsubscribe_inherited(vec![topic]);
+        }
+        let Some(catch_up) = &mut self.catch_up else {
+            return Ok(());
+        };
+        if must_wait {
+            publisher.flushed_unless_ended().await;
+        }
+        catch_up.request_end(consumer, &mut self.window).await
+    }
+
+    /// Fills in from the buffer what the broker has dropped before the message with this checksum.
+    pub(super) async fn on_gap(
+        &mut self,
+        consumer: &Consumer,
+        losses: &mut LossWatch<'_>,
+        next: u32,
+    ) -> Result<()> {
+        if self.catch_up.is_none()
+            && let Some(mut catch_up) = CatchUp::begin(consumer, &mut self.window, false).await?
+        {
+            catch_up.request_end(consumer, &mut self.window).await?;
+            self.catch_up = Some(Box::new(catch_up));
+        }
+        if let Some((catch_up, mut parts)) = self.merging(consumer, losses).await {
+            catch_up.on_gap(&mut parts, next);
+        }
+        Ok(())
+    }
+
+    /// Takes a message for the handler.
+    pub(super) async fn push(
+        &mut self,
+        consumer: &Consumer,
+        losses: &mut LossWatch<'_>,
+        message: Incoming,
+    ) -> Result<()> {
+        let Some(waiting) = self.window.admit(consumer, losses, message) else {
+            return Ok(());
+        };
+        if self.catch_up.is_some()
+            && let Some((catch_up, mut parts)) = Box::pin(self.merging(consumer, losses)).await
+        {
+            return Box::pin(catch_up.on_message(&mut parts, waiting)).await;
+        }
+        self.window.append(waiting);
+        Ok(())
+    }
+
+    /// Takes a message on the consumer's own topics.
+    pub(super) async fn on_signal(
+        &mut self,
+        consumer: &Consumer,
+        losses: &mut LossWatch<'_>,
+        signal: &Signal,
+    ) -> Result<()> {
+        if let Some((catch_up, mut parts)) = self.merging(consumer, losses).await
+            && catch_up.on_signal(&mut parts, signal).await
+        {
+            self.catch_up = None;
+        }
+        match *signal {
+            Signal::Mark(mark) | Signal::Start(mark) => self.window.pass_mark(mark).await,
+            _ => Ok(()),
+        }
+    }
+
+    /// No message has come for a while.
+    pub(super) async fn on_pause(&mut self, consumer: &Consumer) -> Result<()> {
+        if let Some(progress) = &mut self.window.progress {
+            progress.flush().await?;
+        }
+        match &mut self.catch_up {
+            Some(catch_up) => catch_up.repeat_request(consumer, &mut self.window).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Returns the merge that is under way, once it can take messages.
+    async fn merging<'a, 'b>(
+        &'a mut self,
+        consumer: &'a Consumer,
+        losses: &'a mut LossWatch<'b>,
+    ) -> Option<(&'a mut CatchUp, Parts<'a, 'b>)> {
+        if !self
+            .catch_up
+            .as_mut()?
+            .prepare(consumer, &self.window)
+            .await
+        {
+            self.catch_up = None;
+        }
+        let window = &mut self.window;
+        Some((
+            self.catch_up.as_mut()?,
+            Parts {
+                consumer,
+                window,
+                losses,
+            },
+        ))
+    }
+
+    /// Whether the listener has every message that this connection has not handled.
+    pub(super) fn is_backed_up(&self, consumer: &Consumer) -> bool {
+        self.window.progress.is_some() && consumer.listener.state().buffer.is_complete()
     }
 
     /// Returns the next event, or `None` if the handler is to be called with the messages so far.

@@ -41,6 +41,9 @@ pub(super) struct LossWatch<'a> {
     dropped_filters: Vec<String>,
     /// Missing packet ids, which count once the broker is known to number messages in sequence.
     missing: u64,
+    /// Missing ids that the buffer may lack too, and how many messages it has supplied during this merge.
+    doubtful: u64,
+    filled_in: u64,
     /// Dropped messages that no warning has mentioned yet.
     unlogged: u64,
     /// The messages since the last pause.
@@ -60,6 +63,8 @@ impl<'a> LossWatch<'a> {
             last_topic: String::new(),
             dropped_filters: Vec::new(),
             missing: 0,
+            doubtful: 0,
+            filled_in: 0,
             unlogged: 0,
             burst: 0,
             is_unsaved: false,
@@ -86,6 +91,7 @@ impl<'a> LossWatch<'a> {
 
     pub(super) fn on_connected(&mut self, publisher: &Publisher) {
         self.is_v5 = publisher.is_v5();
+        self.on_merge_ended();
         match publisher.is_resumed() {
             true => self.counter.on_resumed(),
             false => self.counter = LossCounter::default(),
@@ -141,8 +147,15 @@ impl<'a> LossWatch<'a> {
         former.any(|it| filter::matches(it, topic))
     }
 
-    pub(super) fn on_message(&mut self, topic: &str, packet_id: Option<u16>, is_redelivered: bool) {
-        let Some(id) = packet_id else { return };
+    /// Returns whether the broker has dropped messages before this one.
+    pub(super) fn on_message(
+        &mut self,
+        topic: &str,
+        packet_id: Option<u16>,
+        is_redelivered: bool,
+    ) -> bool {
+        let Some(id) = packet_id else { return false };
+        let before = self.missing;
         self.burst = self.burst.saturating_add(1);
         let missing = self
             .counter
@@ -157,6 +170,29 @@ impl<'a> LossWatch<'a> {
             self.missing += missing.saturating_sub(skipped as u64);
         }
         topic.clone_into(&mut self.last_topic);
+        self.missing > before && self.consumer.traits().keeps_ids.get() != Some(&false)
+    }
+
+    /// The buffer fills the last gap. Unless it `is_complete`, the end of the merge shows how many messages are lost.
+    pub(super) fn on_gap_filled(&mut self, is_complete: bool) {
+        self.doubtful += std::mem::take(&mut self.missing) * u64::from(!is_complete);
+        // The record of the gap keeps a successor from counting it.
+        self.is_unsaved = true;
+    }
+
+    pub(super) fn on_filled_in(&mut self, topic: &str) {
+        // Each filter that matches has taken a packet id.
+        let matching = self
+            .consumer
+            .filters
+            .iter()
+            .filter(|it| filter::matches(it, topic));
+        self.filled_in += matching.count().max(1) as u64;
+    }
+
+    pub(super) fn on_merge_ended(&mut self) {
+        self.missing += self.doubtful.saturating_sub(self.filled_in);
+        (self.doubtful, self.filled_in) = (0, 0);
     }
 
     /// How many filters beyond the first match the last message.

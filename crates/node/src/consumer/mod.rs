@@ -10,11 +10,13 @@
 //! ```
 //!
 //! - `inbox`, `inbox_connection`, `prepared` and `recorded_filters` connect and subscribe.
+//! - `listener`, `progress` and `catch_up` keep the messages that the session may lose, and fill them in.
 //! - `copies`, `loss_watch` and `idle_check` notice repeated messages, lost ones and a dead connection.
 //! - `call_watch`, `stored_attempts` and `dead_letter` deal with a handler that fails.
 //! - `exact` and `staged` commit a handler's writes exactly once.
 
 mod call_watch;
+mod catch_up;
 mod consume;
 mod copies;
 mod dead_letter;
@@ -23,11 +25,13 @@ mod handling;
 mod idle_check;
 mod inbox;
 mod inbox_connection;
+mod listener;
 mod loss_watch;
 mod only_worker;
 mod options;
 mod output;
 mod prepared;
+mod progress;
 mod recorded_filters;
 mod retained;
 mod staged;

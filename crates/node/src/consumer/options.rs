@@ -11,7 +11,7 @@ const MAX_EXACT_BATCH: usize = 1_000;
 
 /// The options of [`RaftNode::consume_with`](crate::RaftNode::consume_with) and
 /// [`RaftNode::consume_batches`](crate::RaftNode::consume_batches). Use the same on every node.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug)]
 #[must_use]
 pub struct ConsumeOptions {
     pub(super) batch: Option<usize>,
@@ -22,7 +22,25 @@ pub struct ConsumeOptions {
     pub(super) retained: bool,
     pub(super) retain_as_published: bool,
     pub(super) availability: Option<String>,
+    pub(super) standbys_listen: bool,
     pub(crate) never_blocks: bool,
+}
+
+impl Default for ConsumeOptions {
+    fn default() -> ConsumeOptions {
+        ConsumeOptions {
+            batch: None,
+            batch_wait: Duration::ZERO,
+            is_exact: false,
+            timeout: None,
+            dead_letter: None,
+            retained: false,
+            retain_as_published: false,
+            availability: None,
+            standbys_listen: true,
+            never_blocks: false,
+        }
+    }
 }
 
 impl ConsumeOptions {
@@ -139,6 +157,15 @@ impl ConsumeOptions {
     /// may be wrong until a node leads.
     pub fn availability(mut self, topic: impl Into<String>) -> ConsumeOptions {
         self.availability = Some(topic.into());
+        self
+    }
+
+    /// Sets whether the leader and two standbys subscribe to the messages beside the session. The default is true.
+    ///
+    /// Turn it off on a metered link. Each message then goes only to the leader, and only once. But a failover loses the
+    /// messages with QoS 0, and a backlog those that exceed the broker's queue.
+    pub fn standbys_listen(mut self, is_on: bool) -> ConsumeOptions {
+        self.standbys_listen = is_on;
         self
     }
 

@@ -29,11 +29,7 @@ pub(super) type SideConnection = (Publisher, Events);
 impl Consumer {
     /// A topic that belongs to this consumer.
     pub(super) fn topic(&self, suffix: &str) -> String {
-        format!(
-            "{}/consumers/{}{suffix}",
-            self.node.topic_root(),
-            self.client_id()
-        )
+        format!("{}{suffix}", self.topic_stem)
     }
 
     /// Returns the text that is retained on a topic, which is empty if there is none, and retains `new` if it is given.

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use mqtt::Incoming;
+use replica::consumer::Done;
 use tokio::time::Instant;
 
 use crate::messaging::Message;
@@ -11,10 +13,33 @@ pub(super) struct Waiting {
     pub(super) packet_id: Option<u16>,
     /// The ids of the skipped messages that came next. MQTT requires acknowledgements in order.
     pub(super) skipped: Vec<u16>,
+    /// The marks that came next.
+    pub(super) marks: Vec<u64>,
     pub(super) arrived: Instant,
 }
 
 impl Waiting {
+    pub(super) fn new(incoming: Incoming) -> Waiting {
+        let (packet_id, arrived) = (incoming.packet_id, incoming.arrived);
+        Waiting::of(Message::new(incoming), packet_id, arrived)
+    }
+
+    pub(super) fn of(message: Message, packet_id: Option<u16>, arrived: Instant) -> Waiting {
+        Waiting {
+            message,
+            packet_id,
+            skipped: Vec::new(),
+            marks: Vec::new(),
+            arrived,
+        }
+    }
+
+    /// Returns the entries of a report that says that this message is done.
+    pub(super) fn done(&self) -> impl Iterator<Item = Done> {
+        let marks = self.marks.iter().map(|&mark| Done::Mark { mark });
+        std::iter::once(Done::Message(self.message.checksum())).chain(marks)
+    }
+
     /// The time that the message had left on arrival. Brokers count whole seconds, so zero stands for less than one.
     fn lifetime(&self) -> Option<Duration> {
         let seconds = self.message.properties.expiry_seconds?;

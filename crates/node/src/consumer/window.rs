@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use mqtt::{Incoming, PACKET_OVERHEAD};
 use raft::Time;
-use replica::consumer::{Attempt, Judgement, Plan, pause_after};
+use replica::consumer::{Attempt, Done, Judgement, Plan, pause_after};
 use replica::{Step, Transaction};
 use tokio::time::Instant;
 
@@ -21,6 +21,7 @@ use super::consume::Consumer;
 use super::dead_letter::Letter;
 use super::exact::{Exact, settled};
 use super::loss_watch::LossWatch;
+use super::progress::Progress;
 use super::staged::Staged;
 use super::stored_attempts::StoredAttempts;
 use super::waiting::Waiting;
@@ -43,6 +44,7 @@ pub(super) struct Window {
     /// How many of the oldest messages are from the option `retained`. They never share a call with the others.
     retained: usize,
     pub(super) exact: Option<Exact>,
+    pub(super) progress: Option<Progress>,
     pub(super) attempts: Option<StoredAttempts>,
     retained_attempts: Option<StoredAttempts>,
     /// How many messages were given up since the last success.
@@ -66,7 +68,7 @@ pub(super) struct Call {
     pub(super) count: usize,
     expired: usize,
     is_careful: bool,
-    stamp: Option<u64>,
+    pub(super) stamp: Option<u64>,
 }
 
 /// Why a call has to be repeated.
@@ -83,6 +85,7 @@ impl Window {
             bytes: 0,
             retained: 0,
             exact: None,
+            progress: None,
             attempts: None,
             retained_attempts: None,
             given_up: 0,
@@ -115,18 +118,21 @@ impl Window {
         each.min().unwrap_or_default()
     }
 
-    /// Adds a message for the handler, unless it has been committed before.
-    pub(super) fn push(
+    /// Returns a message for the handler, or skips it if it has been committed before.
+    pub(super) fn admit(
         &mut self,
         consumer: &Consumer,
         losses: &mut LossWatch<'_>,
         incoming: Incoming,
-    ) {
-        let (packet_id, arrived) = (incoming.packet_id, incoming.arrived);
-        let (has_dup_flag, mut message) = (incoming.has_dup_flag, Message::new(incoming));
-        if let Some((exact, id)) = self.exact.as_mut().zip(packet_id) {
+    ) -> Option<Waiting> {
+        let (has_dup_flag, mut waiting) = (incoming.has_dup_flag, Waiting::new(incoming));
+        if let Some((exact, id)) = self.exact.as_mut().zip(waiting.packet_id) {
+            let message = &mut waiting.message;
             match exact.receipts.judge(id, message.checksum(), has_dup_flag) {
-                Judgement::Committed => return self.skip(packet_id),
+                Judgement::Committed => {
+                    self.skip(Some(id));
+                    return None;
+                }
                 Judgement::Doubtful => message.redelivered = true,
                 Judgement::Ambiguous => {
                     message.redelivered = true;
@@ -136,17 +142,46 @@ impl Window {
                 Judgement::New => {}
             }
         }
-        self.append(message, packet_id, arrived);
+        Some(waiting)
     }
 
-    fn append(&mut self, message: Message, packet_id: Option<u16>, arrived: Instant) {
-        self.bytes += message.payload.len();
-        self.waiting.push_back(Waiting {
-            message,
-            packet_id,
-            skipped: Vec::new(),
-            arrived,
-        });
+    pub(super) fn append(&mut self, waiting: Waiting) {
+        self.bytes += waiting.message.payload.len();
+        self.waiting.push_back(waiting);
+    }
+
+    /// Reports a mark in its turn.
+    pub(super) async fn pass_mark(&mut self, mark: u64) -> Result<()> {
+        match (self.waiting.back_mut(), &mut self.progress) {
+            (Some(before), Some(_)) => before.marks.push(mark),
+            (None, Some(progress)) => progress.add(vec![Done::Mark { mark }]).await?,
+            (_, None) => {}
+        }
+        Ok(())
+    }
+
+    /// Sends the last report of this connection. A successor repeats a few messages if that fails.
+    pub(super) async fn end_reports(&mut self) {
+        let has_seen_more = self
+            .waiting
+            .front()
+            .is_some_and(|it| it.message.redelivered);
+        let _ = match &mut self.progress {
+            Some(progress) if has_seen_more => progress.flush().await,
+            Some(progress) => progress.end().await,
+            None => Ok(()),
+        };
+    }
+
+    /// Returns the entries that will be reported for the waiting messages.
+    pub(super) fn unreported(&self) -> impl Iterator<Item = Done> {
+        self.done(self.waiting.len())
+    }
+
+    /// The same for the oldest `count`. Listeners do not have the retained messages.
+    fn done(&self, count: usize) -> impl Iterator<Item = Done> {
+        let oldest = self.waiting.iter().take(count).skip(self.retained);
+        oldest.flat_map(Waiting::done)
     }
 
     /// Adds the retained messages to an empty window.
@@ -164,14 +199,14 @@ impl Window {
         }
         (self.retained, self.retained_attempts) = (messages.len(), attempts);
         for message in messages {
-            self.append(message, None, Instant::now());
+            self.append(Waiting::of(message, None, Instant::now()));
         }
         Ok(())
     }
 
     /// Acknowledges a message in its turn, without handling it.
     pub(super) fn skip(&mut self, packet_id: Option<u16>) {
-        match self.waiting.iter_mut().rfind(|it| it.packet_id.is_some()) {
+        match self.waiting.back_mut() {
             Some(before) => before.skipped.extend(packet_id),
             None => acknowledge(&self.out, packet_id),
         }
@@ -397,6 +432,8 @@ impl Window {
         let handled = handled
             .filter_map(|it| Some((it.packet_id?, it.message.checksum())))
             .collect();
+        let reports = self.progress.as_ref();
+        let reports = reports.map_or_else(Vec::new, |it| it.preview(self.done(call.count)));
         let before = self.stored_attempts().cloned();
         self.note_done(call.count);
         changes
@@ -407,7 +444,7 @@ impl Window {
             .as_mut()
             .expect("only an exact consumer stages writes");
         let result = exact
-            .commit(consumer, &self.out, changes, call.stamp, handled)
+            .commit(consumer, &self.out, changes, call, (handled, reports))
             .await;
         if !matches!(result, Ok(true))
             && let Some((stored, before)) = self.stored_attempts().zip(before)
@@ -501,6 +538,10 @@ impl Window {
     async fn remove(&mut self, count: usize) -> Result<()> {
         // First, or a crash would leave the record to the next message with the same contents.
         self.save_attempts().await?;
+        let done = Vec::from_iter(self.done(count * usize::from(self.progress.is_some())));
+        if let Some(progress) = &mut self.progress {
+            progress.add(done).await?;
+        }
         self.retained = self.retained.saturating_sub(count);
         (self.first_attempt, self.waits) = (None, 0);
         let done = self

@@ -29,7 +29,7 @@
 //!
 //! # Connections
 //!
-//! Each consumer has a connection, and so have [`Messaging`] and each subscription whose filter overlaps another.
+//! Each consumer has up to two connections. [`Messaging`] has one, and so has each subscription whose filter overlaps another.
 //! Messaging is therefore refused if the broker allows a user only one connection (Mosquitto's
 //! `use_username_as_clientid`), or the node has [`one_session`](crate::NodeBuilder::one_session). If the user name
 //! comes from a certificate, that cannot be detected, and the log reports repeated disconnects instead.

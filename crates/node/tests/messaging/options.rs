@@ -35,7 +35,8 @@ async fn a_committed_message_is_skipped_unless_the_broker_has_gone_back() {
     let node = lone_node(mqtt(&path.url()).version(Version::V311), &dir).await;
     let (client, exact) = (
         mqtt(&broker.url()).messaging(),
-        ConsumeOptions::default().exactly_once(true),
+        // Marks would take packet ids, and wait in the session.
+        (ConsumeOptions::default().exactly_once(true)).standbys_listen(false),
     );
     let (consumer, _) = count(node.clone(), exact.clone());
     until_subscribed(&node, &["in"]).await;

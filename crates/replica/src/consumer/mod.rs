@@ -2,15 +2,21 @@
 
 mod attempts;
 mod batch_size;
+mod buffer;
 mod losses;
+mod merge;
 #[cfg(test)]
 mod model;
 mod receipts;
+mod signal;
 
 pub use attempts::{Attempt, Attempts, Plan, pause_after};
 pub use batch_size::BatchSize;
+pub use buffer::Buffer;
 pub use losses::{LossCounter, Losses};
+pub use merge::{Merge, Merged};
 pub use receipts::{Judgement, Receipt, Receipts};
+pub use signal::{Done, Report, Reporter, Signal};
 
 /// How many packet ids there are. After the last comes 1.
 const IDS: u32 = u16::MAX as u32;

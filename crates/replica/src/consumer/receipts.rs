@@ -23,7 +23,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{IDS, distance};
+use super::{IDS, Report, distance};
 
 /// The record that is committed together with a handler's changes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,9 +32,12 @@ pub struct Receipt {
     messages: Vec<(u16, u32)>,
     /// The messages up to this id may have been committed before the broker went back.
     doubtful_until: Option<u16>,
-    /// The last id of a retired receipt.
+    /// The last id so far, if `messages` is empty.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     retired_at: Option<u16>,
+    /// The reports of this batch. A successor repeats them, since the leader may have ended before it sent them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub reports: Vec<Report>,
 }
 
 impl Receipt {
@@ -151,14 +154,19 @@ impl Receipts {
         }
     }
 
-    /// Returns the receipt for these ids and checksums.
+    /// Returns the receipt for these ids and checksums. A batch without ids keeps those that may still arrive.
     pub fn receipt(&self, stamp: u64, messages: Vec<(u16, u32)>) -> Receipt {
-        let is_doubtful = messages.last().is_some_and(|(id, _)| self.is_doubtful(*id));
+        let is_doubtful = messages.last().is_none_or(|(id, _)| self.is_doubtful(*id));
+        let messages = match messages.is_empty() {
+            true => self.expected.clone(),
+            false => messages,
+        };
         Receipt {
             stamp,
+            retired_at: self.last.filter(|_| messages.is_empty()),
             messages,
             doubtful_until: self.doubtful_until.filter(|_| is_doubtful),
-            retired_at: None,
+            reports: Vec::new(),
         }
     }
 

@@ -57,6 +57,8 @@ class ConsumeOptions(TypedDict, total=False):
     retained: bool
     #: Set a message's `retained` if its publisher has. Needs MQTT 5.
     retain_as_published: bool
+    #: `False` sends each message only to the leader, for metered links. A failover then loses messages with QoS 0.
+    standbys_listen: bool
     #: A topic that retains `online` while the consumer runs on some node, and `offline` otherwise.
     availability: str
 

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use raft_over_mqtt::config::Version;
-use raft_over_mqtt::messaging::{Output, PublishOptions, Qos};
+use raft_over_mqtt::messaging::{Output, PublishOptions};
 use raft_over_mqtt::{ErrorKind, RaftNode};
-use testkit::{sized, wait_for_answer};
+use testkit::sized;
 use tokio::sync::{mpsc, oneshot};
 
 use super::cluster;
@@ -168,16 +168,6 @@ async fn every_loss_that_can_be_known_causes_a_warning() {
         client.publish("in", "after").await.unwrap();
         assert_eq!(next_text(&mut out).await, "after");
         assert!(has_warned(&node, "bytes on \"in\": the limit is 16 MiB"));
-        assert!(
-            wait_for_answer(SOON, async || {
-                client
-                    .publish_with("in", "", PublishOptions::default().qos(Qos::AtMostOnce))
-                    .await
-                    .unwrap();
-                has_warned(&node, "upgrade_outgoing_qos")
-            })
-            .await
-        );
         cluster.stop_broker().await;
         cluster.start_broker().await;
         until(SOON, "a warning", || {

@@ -7,6 +7,7 @@ mod health;
 mod keys;
 mod options;
 mod setbacks;
+mod stock_broker;
 
 use std::time::Duration;
 
