@@ -11,6 +11,9 @@ use crate::plan::{
 
 const LARGE_READING: usize = 300_000;
 
+/// Stands for the 1,000 of an unconfigured Mosquitto, and is scaled down like the backlogs.
+const QUEUE_LIMIT: usize = 50;
+
 fn pick<T: Copy>(rng: &mut Rng, choices: &[T]) -> T {
     choices[rng.usize(..choices.len())]
 }
@@ -80,6 +83,10 @@ impl Plan {
         if one_in(rng, 6) {
             plan.draw_habit(rng);
         }
+        if let Work::Consume(consumer) = &mut plan.work {
+            consumer.qos_0 = one_in(rng, 3);
+            plan.broker.queue_limit = one_in(rng, 3).then_some(QUEUE_LIMIT);
+        }
         plan
     }
 }
@@ -103,6 +110,7 @@ impl Broker {
             size_limit: one_in(rng, 3).then_some(LARGE_READING + 20),
             retains_nothing: one_in(rng, 8),
             shows_version: rng.bool(),
+            queue_limit: None,
         }
     }
 }

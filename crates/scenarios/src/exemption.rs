@@ -47,6 +47,8 @@ pub(crate) enum Exemption {
     StepOutlastsLease,
     /// A stalled link has delivered a message that its leader had written to the socket in time.
     SentInTime,
+    /// The broker did not keep a message, and the node that went on after it may not have heard it.
+    NotHeard,
 }
 
 impl Exemption {
@@ -76,6 +78,7 @@ impl Exemption {
             Exemption::ReplicasStopped => 0.5,
             Exemption::StepOutlastsLease => 2.0,
             Exemption::SentInTime => 1.0,
+            Exemption::NotHeard => 12.0,
         }
     }
 }

@@ -72,6 +72,8 @@ pub(crate) struct Broker {
     pub(crate) retains_nothing: bool,
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) shows_version: bool,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) queue_limit: Option<usize>,
 }
 
 impl Broker {
@@ -83,6 +85,7 @@ impl Broker {
         quirks.size_limit = self.size_limit;
         quirks.retains_nothing = self.retains_nothing;
         quirks.shows_version = self.shows_version;
+        quirks.queue_limit = self.queue_limit;
         quirks
     }
 }
@@ -134,6 +137,9 @@ pub(crate) struct Consumer {
     pub(crate) says_not_now: bool,
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) filters: Filters,
+    /// Whether the devices publish with QoS 0.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) qos_0: bool,
 }
 
 /// A counter that every node increments and reads beside its work.

@@ -4,7 +4,9 @@ use std::ops::Range;
 use std::time::Duration;
 
 use raft_over_mqtt::Mqtt;
-use raft_over_mqtt::messaging::{Message, Messaging, Properties, PublishOptions, Subscription};
+use raft_over_mqtt::messaging::{
+    Message, Messaging, Properties, PublishOptions, Qos, Subscription,
+};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::timeout;
 
@@ -49,6 +51,7 @@ pub(crate) struct Sensor {
     mqtt: Messaging,
     recorder: Recorder,
     has_properties: bool,
+    options: PublishOptions,
     collector: Option<JoinHandle<()>>,
 }
 
@@ -65,6 +68,10 @@ impl Sensor {
             mqtt,
             recorder,
             has_properties: consumer.properties,
+            options: match consumer.qos_0 {
+                true => PublishOptions::default().qos(Qos::AtMostOnce),
+                false => PublishOptions::default(),
+            },
             collector,
         }
     }
@@ -96,9 +103,9 @@ impl Sensor {
             let (mqtt, recorder) = (self.mqtt.clone(), self.recorder.clone());
             let topic = format!("devices/{}", number % DEVICES);
             let payload = format!("{number} {kind:?} {}", "x".repeat(bytes));
-            let properties = properties.clone();
+            let (options, properties) = (self.options, properties.clone());
             publishes.spawn(async move {
-                mqtt.publish_with_properties(topic, payload, PublishOptions::default(), properties)
+                mqtt.publish_with_properties(topic, payload, options, properties)
                     .await
                     .expect("the broker accepts it");
                 recorder.record(Fact::Published(number));

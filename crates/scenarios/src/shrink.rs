@@ -63,7 +63,8 @@ fn simpler(plan: &Plan) -> Vec<Plan> {
     options
         .iter()
         .for_each(|change| add(&|it| change(&mut it.options)));
-    let quirks: [fn(&mut Broker); 6] = [
+    let quirks: [fn(&mut Broker); 7] = [
+        |it| it.queue_limit = None,
         |it| it.copies = false,
         |it| it.forgets_dup = false,
         |it| it.restarts_ids = false,
@@ -96,7 +97,8 @@ fn simpler(plan: &Plan) -> Vec<Plan> {
     if let Work::Lead { .. } = plan.work {
         add(&|it| it.work = Work::Lead { stores_key: false });
     }
-    let consumers: [fn(&mut Consumer); 11] = [
+    let consumers: [fn(&mut Consumer); 12] = [
+        |it| it.qos_0 = false,
         |it| it.filters = Filters::One,
         |it| it.batch = None,
         |it| it.count = None,

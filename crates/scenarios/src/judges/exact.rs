@@ -1,5 +1,6 @@
 //! No message is lost or reordered unless the product reports it, and an exact count is exact.
 
+mod listeners;
 mod numbers;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -917,3 +917,22 @@ fn replicas_that_are_stopped_may_warn_only_of_their_missing_majority() {
     assert!(!is_noisy(true, lack));
     assert!(is_noisy(false, lack) && is_noisy(true, "gw-1 is late"));
 }
+
+#[test]
+fn a_message_with_qos_0_may_be_lost_only_if_the_next_leader_has_not_heard_it() {
+    let options = Consumer {
+        qos_0: true,
+        ..Consumer::default()
+    };
+    let begun = (10_050, Fact::Begun("b".into()));
+    let ended = (10_200, Fact::Ended("b".into()));
+    let lose = |fact| {
+        consumer_with(
+            options,
+            &[1, 3],
+            &[begun.clone(), ended.clone(), (9_000, fact)],
+        )
+    };
+    assert!(lose(Fact::Down("b".into())).is_empty());
+    assert_eq!(lose(Fact::Down("a".into())), ["exact.lost-although-heard"]);
+}

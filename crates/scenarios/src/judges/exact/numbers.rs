@@ -65,7 +65,7 @@ impl Court<'_> {
         self.losses_are_reported(consumer, &messages, &at_risk);
         self.reported_losses_have_happened(consumer, &messages);
         if let Some(sum) = messages.counted {
-            self.count_is_not_too_low(sum, &messages, &at_risk);
+            self.count_is_not_too_low(sum, consumer, &messages, &at_risk);
             self.count_is_not_too_high(sum, consumer, &messages);
         }
     }
@@ -99,14 +99,27 @@ impl Court<'_> {
         let (mut expired, mut letters, mut lost) = (0, Vec::new(), Vec::new());
         let drops_letters = consumer.ignores_letters && self.has_failing_handler(u64::MAX);
         for number in messages.missing() {
+            let is_at_risk = at_risk.iter().any(|it| it.contains(&number));
+            let was_heard = self.may_drop(consumer)
+                && self.successor_has_heard(number, messages.published[&number]);
+            let is_excused = is_at_risk || consumer.qos_0;
             if messages.expired.contains(&number) {
                 expired += 1;
             } else if self.timeline.waiting.contains_key(&number) {
                 // The judge of progress deals with these.
-            } else if at_risk.iter().any(|it| it.contains(&number)) {
-                self.exempt(Exemption::BrokerLostData);
-            } else if drops_letters && messages.received.contains(&number) {
+            } else if drops_letters
+                && messages.received.contains(&number)
+                && (was_heard || !is_excused)
+            {
                 letters.push(number);
+            } else if was_heard {
+                let detail =
+                    format!("message {number} was lost, although the next leader had heard it");
+                self.find(&["exact", "lost-although-heard"], detail);
+            } else if is_at_risk {
+                self.exempt(Exemption::BrokerLostData);
+            } else if consumer.qos_0 {
+                self.exempt(Exemption::NotHeard);
             } else {
                 lost.push(number);
             }
@@ -118,6 +131,11 @@ impl Court<'_> {
             self.find(&["exact", "lost"], detail);
         }
         self.letters_are_counted(&letters, messages.reported_letters);
+    }
+
+    /// Whether the broker drops messages even while it runs.
+    fn may_drop(&self, consumer: Consumer) -> bool {
+        consumer.qos_0 || self.plan.broker.queue_limit.is_some()
     }
 
     fn letters_are_counted(&mut self, letters: &[u64], reported: u64) {
@@ -149,7 +167,13 @@ impl Court<'_> {
         }
     }
 
-    fn count_is_not_too_low(&mut self, sum: u64, messages: &Messages, at_risk: &[Range<u64>]) {
+    fn count_is_not_too_low(
+        &mut self,
+        sum: u64,
+        consumer: Consumer,
+        messages: &Messages,
+        at_risk: &[Range<u64>],
+    ) {
         // A message that was given up or has expired may have been handled by a call that then timed out.
         let mut certain = messages.handled.clone();
         certain.retain(|it, _| !messages.dead.contains(it) && !messages.expired.contains(it));
@@ -165,6 +189,12 @@ impl Court<'_> {
         }
         for numbers in at_risk {
             excuse(Exemption::BrokerLostData, &|it, _| numbers.contains(&it));
+        }
+        if self.may_drop(consumer) {
+            // The call may have ended before its commit.
+            let is_unheard =
+                |number, _| !self.successor_has_heard(number, messages.published[&number]);
+            excuse(Exemption::NotHeard, &is_unheard);
         }
         if sum < certain.len() as u64 {
             let detail = format!("counted {sum} of at least {} messages", certain.len());
