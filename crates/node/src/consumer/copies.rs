@@ -2,7 +2,7 @@
 //!
 //! Each filter that overlaps another gets a subscription identifier, which stands for it and for the overlapping filters
 //! that were subscribed before it. A copy is skipped if one of those matches too, since that one has a copy of its own.
-//! The rule needs no memory of earlier messages, so it holds across leaders.
+//! The rule needs no memory of earlier messages, so it holds across leaders. `withheld.rs` has the one exception.
 //!
 //! When a rollout replaces a filter by one that overlaps it, a single SUBSCRIBE adds the new filter and lowers the old one
 //! to QoS 0. From that instant the old filter's copies can be told by their QoS, until it is removed. Messages that

@@ -34,6 +34,7 @@ use super::prepared::Prepared;
 use super::progress::Progress;
 use super::recorded_filters::RecordedFilters;
 use super::window::Window;
+use super::withheld::Withheld;
 use super::{MAX_INCOMING, Output};
 use crate::boxed::{Boxed, boxed};
 use crate::clock;
@@ -58,6 +59,7 @@ pub(super) struct Inbox<'a> {
     pub(super) recorded: RecordedFilters,
     losses: LossWatch<'a>,
     copies: Copies,
+    withheld: Withheld,
     /// How often the node itself had connected when the session was last opened. That grows if the broker restarts.
     node_connects: u64,
     connection: Option<Connection>,
@@ -76,6 +78,7 @@ impl<'a> Inbox<'a> {
             recorded: RecordedFilters::default(),
             losses: LossWatch::new(consumer),
             copies: Copies::default(),
+            withheld: Withheld::default(),
             node_connects: 1,
             connection: None,
             refusal: None,
@@ -198,6 +201,9 @@ impl<'a> Inbox<'a> {
             *at = Instant::now();
             return Ok(());
         }
+        if !self.consumer.traits().is_testing() && self.withheld.needs_packet() {
+            self.losses.request_marker(out.publisher());
+        }
         self.losses.on_pause(out.publisher());
         self.losses.report(|| out.kv(), false).await;
         self.check_idle(out);
@@ -299,13 +305,33 @@ impl<'a> Inbox<'a> {
             ));
         }
         let (consumer, packet_id) = (self.consumer, message.packet_id);
+        let (is_copy, has_gaps) = (
+            kind == Kind::Copy,
+            consumer.traits().keeps_ids.get() != Some(&false),
+        );
+        if let Some(id) = packet_id.filter(|_| has_gaps) {
+            let earlier = self.withheld.on_packet(&message, id, is_copy);
+            self.losses.on_deliveries(earlier.deliveries);
+            if let Some((copy, is_needed)) = earlier.copy {
+                Box::pin(self.pass_on(copy, !is_needed, out)).await?;
+            }
+        }
         let follows_gap = (self.losses).on_message(&message.topic, packet_id, message.duplicate);
         if let Some(connection) = self.connection.as_mut().filter(|_| follows_gap) {
             let next = checksum(&message.topic, &message.payload);
             let filling = Box::pin(connection.on_gap(consumer, &mut self.losses, next));
             consumer.unless_interrupted(filling.await, out)?;
         }
-        let is_wanted = kind != Kind::Copy && self.is_wanted(&message, out).await;
+        if is_copy && has_gaps && packet_id.is_some() && self.withheld.hold(&message) {
+            return Ok(());
+        }
+        self.pass_on(message, is_copy, out).await
+    }
+
+    /// Passes a message on to the handler, or acknowledges it in its turn.
+    async fn pass_on(&mut self, message: Incoming, is_copy: bool, out: &Output) -> Result<()> {
+        let (consumer, packet_id) = (self.consumer, message.packet_id);
+        let is_wanted = !is_copy && self.is_wanted(&message, out).await;
         self.losses.report(|| out.kv(), true).await;
         let Some(connection) = &mut self.connection else {
             return Ok(());
@@ -317,7 +343,7 @@ impl<'a> Inbox<'a> {
             let pushed = connection.push(consumer, &mut self.losses, message).await;
             return consumer.unless_interrupted(pushed, out).map(drop);
         }
-        if let Some(signal) = consumer.signal(&message).filter(|_| kind != Kind::Copy) {
+        if let Some(signal) = consumer.signal(&message).filter(|_| !is_copy) {
             let taken = Box::pin(connection.on_signal(consumer, &mut self.losses, &signal)).await;
             consumer.unless_interrupted(taken, out)?;
         }
@@ -366,6 +392,7 @@ impl<'a> Inbox<'a> {
                 self.on_new_session();
             }
             self.losses.on_connected(&publisher);
+            self.withheld = Withheld::default();
             let out = Output::new(publisher, leadership);
             let mut connection = Connection {
                 events,

@@ -37,6 +37,8 @@ pub(super) struct LossWatch<'a> {
     is_v5: bool,
     /// The topic of the last message that had a packet id.
     last_topic: String,
+    /// For how many subscriptions that message has come.
+    deliveries: usize,
     /// The filters that this leader has dropped. For a moment the session had them beside the present ones.
     dropped_filters: Vec<String>,
     /// Missing packet ids, which count once the broker is known to number messages in sequence.
@@ -61,6 +63,7 @@ impl<'a> LossWatch<'a> {
             counter: LossCounter::default(),
             is_v5: false,
             last_topic: String::new(),
+            deliveries: 1,
             dropped_filters: Vec::new(),
             missing: 0,
             doubtful: 0,
@@ -147,6 +150,11 @@ impl<'a> LossWatch<'a> {
         former.any(|it| filter::matches(it, topic))
     }
 
+    /// The last message has come for this many subscriptions, which is at least 1.
+    pub(super) fn on_deliveries(&mut self, count: usize) {
+        self.deliveries = count;
+    }
+
     /// Returns whether the broker has dropped messages before this one.
     pub(super) fn on_message(
         &mut self,
@@ -161,12 +169,9 @@ impl<'a> LossWatch<'a> {
             .counter
             .on_message(id, is_redelivered, &mut self.losses);
         if missing > 0 {
-            // With MQTT 3.1.1, Mosquitto 2.0 also skips an id for each further filter that a message matches.
-            let skipped = if self.is_v5 {
-                0
-            } else {
-                self.further_matches()
-            };
+            // Mosquitto also skips an id for each copy that it withholds: with MQTT 3.1.1, and after a restart.
+            let copies = if self.is_v5 { self.deliveries - 1 } else { 0 };
+            let skipped = self.further_matches().saturating_sub(copies);
             self.missing += missing.saturating_sub(skipped as u64);
         }
         topic.clone_into(&mut self.last_topic);

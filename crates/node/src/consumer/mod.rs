@@ -11,7 +11,7 @@
 //!
 //! - `inbox`, `inbox_connection`, `prepared` and `recorded_filters` connect and subscribe.
 //! - `listener`, `progress` and `catch_up` keep the messages that the session may lose, and fill them in.
-//! - `copies`, `loss_watch` and `idle_check` notice repeated messages, lost ones and a dead connection.
+//! - `copies`, `withheld`, `loss_watch` and `idle_check` notice repeated messages, lost ones and a dead connection.
 //! - `call_watch`, `stored_attempts` and `dead_letter` deal with a handler that fails.
 //! - `exact` and `staged` commit a handler's writes exactly once.
 
@@ -38,6 +38,7 @@ mod staged;
 mod stored_attempts;
 mod waiting;
 mod window;
+mod withheld;
 
 pub use self::options::ConsumeOptions;
 pub use self::output::Output;

@@ -50,6 +50,33 @@ async fn the_drops_of_a_full_queue_are_counted_and_outlast_the_process() {
     }
 }
 
+/// A restored session gets only the first copy of each message until its client is back.
+#[tokio::test]
+async fn overlapping_filters_lose_nothing_after_a_restart_of_the_broker() {
+    require_mosquitto!();
+    let mut broker = Broker::builder().persistence(true).start();
+    let dir = testkit::temp_dir();
+    let node = lone_node(mqtt(&broker.url()).version(Version::V5), &dir).await;
+    let filters = ["+/heat", "hall/#"];
+    let consumer = forward(node.clone(), &filters);
+    until_subscribed(&node, &filters).await;
+    stop(consumer).await;
+    broker.terminate();
+    broker.restart();
+    let (client, mut out) = observe(&broker.url()).await;
+    let payloads = ["1", "1", "2", "1"];
+    for payload in payloads {
+        client.publish("hall/heat", payload).await.unwrap();
+    }
+    forward(node.clone(), &filters);
+    for payload in payloads {
+        assert_eq!(next_text(&mut out).await, payload);
+    }
+    client.publish("hall/door", "last").await.unwrap();
+    assert_eq!(next_text(&mut out).await, "last");
+    assert!(!has_warned(&node, "were lost"));
+}
+
 #[tokio::test]
 async fn overlapping_filters_are_no_loss_but_a_former_filter_is() {
     let (broker, dir) = (Broker::start(), testkit::temp_dir());
