@@ -20,6 +20,7 @@ use super::inbox_connection::until_connected;
 use crate::boxed::boxed;
 use crate::brokers::setup::random;
 use crate::messaging::message::checksum;
+use crate::messaging::traits::BrokerTraits;
 use crate::mutex::lock;
 
 /// The ends of the consumer's topics for marks, which its session receives too, and for reports.
@@ -281,6 +282,11 @@ impl Task {
         let mut copies = subscribe(&consumer, &publisher).await?;
         listener.update(|state| state.is_subscribed = true);
         self.announce_lead(&publisher);
+        // A merge needs this test, which has no result if the broker was away when the consumer started.
+        if consumer.traits().keeps_ids.get().is_none() && !consumer.traits().is_testing() {
+            let (endpoint, topic) = (Arc::clone(&consumer.endpoint), consumer.own_topic.clone());
+            rt::spawn(boxed(BrokerTraits::test_ids_ahead(endpoint, topic)));
+        }
         let (mut has_started, mut deadline) = (false, None);
         loop {
             if listener.state().buffer.needs_start() {
