@@ -3,55 +3,32 @@
 //! It has QoS 0 and a clean session, so the broker delivers messages, marks and reports to every node in one order, and
 //! queues nothing for it. `crates/replica/src/consumer/buffer.rs` has the rules.
 
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
-use mqtt::{Event, Incoming, Persistence, Publisher, Qos, SessionSetup, rt};
-use replica::consumer::{Buffer, Signal};
-use replica::{ActiveNode, PresenceRole};
+use mqtt::Incoming;
+use replica::consumer::Buffer;
 use tokio::sync::Notify;
-use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep, sleep_until, timeout_at};
+use tokio::time::{Instant, timeout_at};
 
-use super::MAX_INCOMING;
 use super::consume::Consumer;
-use super::copies::{Copies, Kind};
-use super::inbox_connection::until_connected;
-use crate::boxed::boxed;
-use crate::brokers::setup::random;
-use crate::messaging::message::checksum;
-use crate::messaging::traits::BrokerTraits;
 use crate::mutex::lock;
 
 /// The ends of the consumer's topics for marks, which its session receives too, and for reports.
 pub(super) const MARKS: &str = "-marks";
 pub(super) const REPORTS: &str = "-reports";
 
-const BUFFER_LIMIT: usize = 64 << 20;
-
-/// How many standbys listen, and how many nodes while any of them may become the leader.
-const STANDBYS: usize = 2;
-const CANDIDATES: usize = 5;
-
-/// How often a node looks whether it is among them.
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+pub(super) const BUFFER_LIMIT: usize = 64 << 20;
 
 /// How long the broker may take to return a mark, and the same in commit times.
 const ECHO_TIMEOUT: Duration = Duration::from_secs(2);
 const ECHO_COMMITS: u32 = 6;
 
-/// The pause after a broken connection, and after one on which the broker has returned no mark.
-const RECONNECT_PAUSE: Duration = Duration::from_millis(50);
-const REFUSED_PAUSE: Duration = Duration::from_mins(1);
-
-/// How many connections in a row may end without a mark before that counts as a refusal.
-const MAX_FAILURES: u32 = 3;
-
 /// What the listening task shares with the leader's connection.
 pub(super) struct Listener {
     state: Mutex<State>,
     changed: Notify,
-    must_reconnect: Notify,
+    pub(super) must_reconnect: Notify,
 }
 
 pub(super) struct State {
@@ -62,15 +39,6 @@ pub(super) struct State {
     pub(super) is_subscribed: bool,
     /// The term in which this node has last handled messages without reporting them.
     pub(super) unreported_term: Option<u64>,
-}
-
-/// Ends the listening task when it is dropped.
-pub(super) struct Listening(JoinHandle<()>);
-
-impl Drop for Listening {
-    fn drop(&mut self) {
-        self.0.abort();
-    }
 }
 
 impl Listener {
@@ -110,29 +78,20 @@ impl Listener {
         self.must_reconnect.notify_one();
     }
 
-    fn on_interrupted(&self) {
+    pub(super) fn on_interrupted(&self) {
         self.update(|state| {
             state.buffer.on_interrupted();
             state.is_subscribed = false;
         });
     }
 
-    fn update(&self, change: impl FnOnce(&mut State)) {
+    pub(super) fn update(&self, change: impl FnOnce(&mut State)) {
         change(&mut self.state());
         self.changed.notify_waiters();
     }
 }
 
 impl Consumer {
-    pub(super) fn start_listening(self: &Arc<Self>) -> Listening {
-        let mut task = Task {
-            consumer: Arc::clone(self),
-            leader: None,
-            checked_at: Instant::now(),
-        };
-        Listening(rt::spawn(boxed(async move { task.run().await })))
-    }
-
     /// Whether the options, the filters and the broker allow a second subscription.
     ///
     /// One to a filter such as `$share/…` would take messages away from the session. A broker that does not number messages
@@ -159,249 +118,4 @@ impl Consumer {
     pub(super) fn echo_deadline(&self) -> Instant {
         Instant::now() + ECHO_TIMEOUT.max(ECHO_COMMITS * self.node.kv().commit_time())
     }
-}
-
-struct Task {
-    consumer: Arc<Consumer>,
-    /// The name and term of the last leader that this node has known.
-    leader: Option<(String, u64)>,
-    checked_at: Instant,
-}
-
-/// How a connection has ended.
-#[derive(PartialEq)]
-enum End {
-    Unwanted,
-    Broken,
-    /// Before the broker returned a mark.
-    Failed,
-}
-
-impl Task {
-    async fn run(&mut self) {
-        let consumer = Arc::clone(&self.consumer);
-        let (listener, mut failures) = (&consumer.listener, 0);
-        while consumer.may_listen() {
-            if !self.is_wanted() {
-                listener.update(|state| state.buffer.clear());
-                self.next_check().await;
-                continue;
-            }
-            let end = self.listen().await.unwrap_or(End::Failed);
-            listener.on_interrupted();
-            failures = if end == End::Failed { failures + 1 } else { 0 };
-            if failures < MAX_FAILURES {
-                sleep(RECONNECT_PAUSE).await;
-                continue;
-            }
-            if listener.state().has_access != Some(true) {
-                listener.update(|state| state.has_access = Some(false));
-                consumer.warn_rarely("listen", || {
-                    format!(
-                        "it cannot listen beside its session, so a failover loses messages with QoS 0; \
-                         allow the nodes a further connection, and to read and write {} and {}",
-                        consumer.topic(MARKS),
-                        consumer.topic(REPORTS)
-                    )
-                });
-                sleep(REFUSED_PAUSE).await;
-            } else {
-                sleep(CHECK_INTERVAL).await;
-            }
-        }
-        listener.update(|state| {
-            state.buffer.clear();
-            state.has_access = Some(false);
-        });
-    }
-
-    /// Waits until the leader changes, or it is time to look at the other nodes again. It is cancel safe.
-    async fn next_check(&self) {
-        let mut status = self.consumer.node.shared().status.subscribe();
-        let known = self.leader.as_ref().map(|(name, term)| (name, *term));
-        let changed = async {
-            let is_new = |leader: Option<(&String, u64)>| leader.is_some() && leader != known;
-            let waiting = status.wait_for(|it| is_new(it.leader.as_ref().zip(Some(it.term))));
-            if waiting.await.is_err() {
-                std::future::pending().await
-            }
-        };
-        let _ = timeout_at(self.checked_at + CHECK_INTERVAL, changed).await;
-    }
-
-    /// Notes the present leader, and returns whether this node is that or one of the next.
-    fn is_wanted(&mut self) -> bool {
-        let node = &self.consumer.node;
-        let status = node.shared().status.borrow().clone();
-        self.checked_at = Instant::now();
-        if let Some(name) = &status.leader {
-            let former = self.leader.replace((name.clone(), status.term));
-            let former = former.filter(|(it, term)| it == name && *term != status.term);
-            let buffer = &mut self.consumer.listener.state().buffer;
-            buffer.on_leader(status.term, former.map(|(_, term)| term));
-        }
-        let mut standbys = node.presence_manager().active_nodes();
-        standbys.retain(|it| {
-            let can_lead = !matches!(it.role(), PresenceRole::Witness | PresenceRole::Legacy);
-            can_lead && Some(it.name.as_str()) != status.leader.as_deref()
-        });
-        let rank = |it: &ActiveNode| {
-            let is_voter = status.voters.iter().any(|name| name == it.name.as_str());
-            (!is_voter, it.metric, it.name.clone())
-        };
-        let own = standbys.iter().find(|it| it.name.as_str() == node.name());
-        let limit = status.leader.as_ref().map_or(CANDIDATES, |_| STANDBYS);
-        own.map(rank)
-            .is_none_or(|own| standbys.iter().filter(|it| rank(it) < own).count() < limit)
-    }
-
-    /// Runs one connection. Returns `None` if it could not be opened.
-    async fn listen(&mut self) -> Option<End> {
-        let consumer = Arc::clone(&self.consumer);
-        let listener = &consumer.listener;
-        let mut options = consumer.endpoint.options().await.ok()?;
-        options.persistence = Some(Persistence {
-            is_clean: true,
-            retain_as_published: consumer.options.retain_as_published,
-            ..Persistence::new(Duration::ZERO, MAX_INCOMING)
-        });
-        options.max_packet = mqtt::MQTT_MAX_PACKET;
-        (options.inbound_queue, options.inbound_bytes) = (usize::MAX, BUFFER_LIMIT / 2);
-        let setup = SessionSetup::without_will(consumer.endpoint.client_id().ok()?, Vec::new());
-        let (publisher, mut events) = mqtt::connect(options, move |_| setup.clone()).ok()?;
-        {
-            let mut connecting = std::pin::pin!(until_connected(&mut events, |_| ()));
-            // A leader that comes and goes meanwhile must be noticed.
-            loop {
-                tokio::select! {
-                    connected = &mut connecting => break connected.ok()?,
-                    () = self.next_check() => drop(self.is_wanted()),
-                }
-            }
-        }
-        let mut copies = subscribe(&consumer, &publisher).await?;
-        listener.update(|state| state.is_subscribed = true);
-        self.announce_lead(&publisher);
-        // A merge needs this test, which has no result if the broker was away when the consumer started.
-        if consumer.traits().keeps_ids.get().is_none() && !consumer.traits().is_testing() {
-            let (endpoint, topic) = (Arc::clone(&consumer.endpoint), consumer.own_topic.clone());
-            rt::spawn(boxed(BrokerTraits::test_ids_ahead(endpoint, topic)));
-        }
-        let (mut has_started, mut deadline) = (false, None);
-        loop {
-            if listener.state().buffer.needs_start() {
-                let mark = u64::from_be_bytes(random().ok()?);
-                listener.state().buffer.on_starting(mark);
-                let (topic, start) = (consumer.topic(MARKS), Signal::Start(mark).encode());
-                let _ = publisher.publish(topic, start.into(), Qos::AtLeastOnce, false);
-                deadline = Some(consumer.echo_deadline());
-            }
-            let broken = if has_started {
-                End::Broken
-            } else {
-                End::Failed
-            };
-            let event = match events.try_next() {
-                Some(event) if self.checked_at.elapsed() < CHECK_INTERVAL => {
-                    tokio::task::coop::consume_budget().await;
-                    event
-                }
-                Some(event) if self.is_wanted() => event,
-                Some(_) => break,
-                None => tokio::select! {
-                    biased;
-                    () = listener.must_reconnect.notified() => return Some(End::Broken),
-                    () = self.next_check() => {
-                        let known = self.leader.clone();
-                        if !self.is_wanted() || !consumer.may_listen() {
-                            break;
-                        }
-                        if self.leader != known {
-                            self.announce_lead(&publisher);
-                        }
-                        continue;
-                    }
-                    event = events.next() => event?,
-                    () = sleep_until(deadline.unwrap_or_else(Instant::now)), if deadline.is_some() => return Some(broken),
-                },
-            };
-            match event {
-                Event::Message(message) => {
-                    message.packet_id.inspect(|id| publisher.acknowledge(*id));
-                    self.on_message(message, &publisher, &mut copies);
-                }
-                Event::Disconnected { .. }
-                | Event::Dropped { .. }
-                | Event::Overflowed
-                | Event::SubscribeRefused { .. } => return Some(broken),
-                _ => {}
-            }
-            if deadline.is_some() && listener.state().buffer.is_on() {
-                listener.update(|state| state.has_access = Some(true));
-                (has_started, deadline) = (true, None);
-            }
-        }
-        listener.on_interrupted();
-        publisher.disconnect().await;
-        Some(End::Unwanted)
-    }
-
-    fn on_message(&self, mut message: Incoming, publisher: &Publisher, copies: &mut Copies) {
-        let consumer = &self.consumer;
-        // MQTT 3.1.1 replays retained messages for every SUBSCRIBE.
-        let is_replay = message.retained && !publisher.is_v5();
-        if is_replay || copies.judge(&message, &consumer.filters) == Kind::Copy {
-            return;
-        }
-        if let Some(signal) = consumer.signal(&message) {
-            (consumer.listener).update(|state| state.buffer.on_signal(&signal));
-            if matches!(signal, Signal::Start(_)) {
-                self.announce_lead(publisher);
-            }
-        } else if !consumer.is_own_traffic(&message.topic) {
-            let size = message.topic.len() + message.payload.len() + message.properties.size();
-            let sum = checksum(&message.topic, &message.payload);
-            message.packet_id = None;
-            let has_filled = consumer.listener.state().buffer.push(sum, size, message);
-            if has_filled {
-                consumer.warn_rarely("buffer", || {
-                    format!(
-                        "{} MiB of messages are waiting, so only the broker keeps further ones, as far as it can",
-                        BUFFER_LIMIT >> 20
-                    )
-                });
-            }
-        }
-    }
-
-    /// Tells the other listeners that this node is going to report, if it is the leader.
-    fn announce_lead(&self, publisher: &Publisher) {
-        let consumer = &self.consumer;
-        let state = consumer.listener.state();
-        if let Some((name, term)) = &self.leader
-            && name == consumer.node.name()
-            && state.unreported_term != Some(*term)
-        {
-            let (topic, signal) = (consumer.topic(REPORTS), Signal::Leads(*term).encode());
-            let _ = publisher.publish(topic, signal.into(), Qos::AtMostOnce, false);
-        }
-    }
-}
-
-/// Subscribes, so that whatever is published next will be heard.
-async fn subscribe(consumer: &Consumer, publisher: &Publisher) -> Option<Copies> {
-    let mut copies = Copies::default();
-    let (packets, mut plain) = match publisher.has_subscription_ids() {
-        true => copies.plan(&consumer.filters, &[]),
-        false => (Vec::new(), consumer.filters.clone()),
-    };
-    let at_qos_0 = |filter| (filter, Qos::AtMostOnce);
-    for (filters, id) in packets {
-        let filters = filters.into_iter().map(|(filter, _)| at_qos_0(filter));
-        publisher.subscribe_identified(filters.collect(), id);
-    }
-    let own = [MARKS, REPORTS].map(|it| consumer.topic(it));
-    plain.extend(own.into_iter().filter(|it| !consumer.matches(it)));
-    publisher.subscribe(plain.into_iter().map(at_qos_0)).ok()?;
-    publisher.flushed_unless_ended().await.then_some(copies)
 }

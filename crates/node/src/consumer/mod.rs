@@ -10,7 +10,7 @@
 //! ```
 //!
 //! - `inbox`, `inbox_connection`, `prepared` and `recorded_filters` connect and subscribe.
-//! - `listener`, `progress` and `catch_up` keep the messages that the session may lose, and fill them in.
+//! - `listener`, `listener_task`, `progress` and `catch_up` keep the messages that the session may lose, and fill them in.
 //! - `copies`, `withheld`, `loss_watch` and `idle_check` notice repeated messages, lost ones and a dead connection.
 //! - `call_watch`, `stored_attempts` and `dead_letter` deal with a handler that fails.
 //! - `exact` and `staged` commit a handler's writes exactly once.
@@ -26,6 +26,7 @@ mod idle_check;
 mod inbox;
 mod inbox_connection;
 mod listener;
+mod listener_task;
 mod loss_watch;
 mod only_worker;
 mod options;

@@ -66,6 +66,9 @@ impl Progress {
             progress.publish(&Signal::Repeat(report.clone())).await?;
         }
         progress.send_next(false).await?;
+        if !out.publisher().is_resumed() {
+            progress.publish(&Signal::NewSession).await?;
+        }
         Ok(Some(progress))
     }
 

@@ -166,6 +166,10 @@ impl<T> Buffer<T> {
                 }
             }
             Signal::Reset => self.clear(),
+            Signal::NewSession => {
+                self.starts.clear();
+                self.unmatched.clear();
+            }
             Signal::Report(report) => self.on_report(report, false),
             Signal::Repeat(report) if self.last_report < Some(report.id) => {
                 self.on_report(report, true);

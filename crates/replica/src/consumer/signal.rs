@@ -23,6 +23,8 @@ pub enum Signal {
     Leads(u64),
     /// The leader has handled messages without reporting them.
     Reset,
+    /// The leader has created the session, so it has none of the starts so far, and no message from before them.
+    NewSession,
     /// The leader's progress.
     Report(Report),
     /// A report that was committed, and may have been sent before.

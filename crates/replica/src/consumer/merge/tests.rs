@@ -195,7 +195,11 @@ fn a_session_that_lacks_the_start_repeats_nothing() {
 #[test]
 fn the_buffer_comes_before_a_new_session() {
     let session = [&kept(&[3])[..], &ENDING].concat();
-    assert_eq!(merged(&started(&[1, 2, 3]), true, &session), [1, 2, 3]);
+    let mut buffer = started(&[1, 2, 3]);
+    assert_eq!(merged(&buffer, true, &session), [1, 2, 3]);
+    // The same for a successor of the leader that has created it.
+    buffer.on_signal(&Signal::NewSession);
+    assert_eq!(merged(&buffer, false, &session), [1, 2, 3]);
 }
 
 #[test]
