@@ -8,7 +8,7 @@ use replica::consumer::{Merge, Merged, Signal};
 use tokio::time::Instant;
 
 use super::consume::Consumer;
-use super::listener::{MARKS, State};
+use super::listener::State;
 use super::loss_watch::LossWatch;
 use super::waiting::Waiting;
 use super::window::Window;
@@ -223,7 +223,7 @@ impl CatchUp {
             match item {
                 Merged::Filled(mut incoming) => {
                     incoming.duplicate = self.repeats > 0;
-                    parts.losses.on_filled_in(&incoming.topic);
+                    parts.losses.on_filled_in(&incoming);
                     parts.window.append(Waiting::new(incoming));
                 }
                 Merged::Session(mut waiting) => {
@@ -231,7 +231,7 @@ impl CatchUp {
                     waiting.message.redelivered |= self.repeats > 0 && waiting.packet_id.is_none();
                     parts.window.append(waiting);
                 }
-                Merged::MissingMark => parts.losses.on_filled_in(&parts.consumer.topic(MARKS)),
+                Merged::MissingMark => parts.losses.on_missing_mark(),
                 Merged::Duplicate(waiting) => parts.window.skip(waiting.packet_id),
             }
             self.repeats = self.repeats.saturating_sub(1);

@@ -175,7 +175,7 @@ impl Task {
         listener.update(|state| state.is_subscribed = true);
         self.announce_lead(&publisher);
         // A merge needs this test, which has no result if the broker was away when the consumer started.
-        if consumer.traits().keeps_ids.get().is_none() && !consumer.traits().is_testing() {
+        if consumer.traits().keeps_ids.get().is_none() {
             let (endpoint, topic) = (Arc::clone(&consumer.endpoint), consumer.own_topic.clone());
             rt::spawn(boxed(BrokerTraits::test_ids_ahead(endpoint, topic)));
         }

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use mqtt::{Publisher, Qos};
+use mqtt::{Incoming, Publisher, Qos};
 use raft::Time;
 use replica::consumer::{LossCounter, Losses};
 use replica::{Action, Transaction};
@@ -185,14 +185,19 @@ impl<'a> LossWatch<'a> {
         self.is_unsaved = true;
     }
 
-    pub(super) fn on_filled_in(&mut self, topic: &str) {
-        // Each filter that matches has taken a packet id.
-        let matching = self
-            .consumer
-            .filters
-            .iter()
-            .filter(|it| filter::matches(it, topic));
-        self.filled_in += matching.count().max(1) as u64;
+    /// The buffer has supplied a message that the session lacks.
+    pub(super) fn on_filled_in(&mut self, message: &Incoming) {
+        // Each filter that matches has taken a packet id, unless the broker sends one message for all.
+        let filters = self.consumer.filters.iter();
+        let matching = filters
+            .filter(|it| filter::matches(it, &message.topic))
+            .count();
+        self.filled_in += (matching / message.subscription_ids.len().max(1)).max(1) as u64;
+    }
+
+    /// The session lacks a mark, which is no loss.
+    pub(super) fn on_missing_mark(&mut self) {
+        self.filled_in += 1;
     }
 
     pub(super) fn on_merge_ended(&mut self) {
