@@ -17,6 +17,8 @@ pub(crate) enum Exemption {
     UnmarkedRepeats,
     /// A lost message that matches two filters takes two packet ids, and the consumer sees only the gap in those.
     LostCopies,
+    /// A full queue has dropped the mark of a starting node too, and the consumer sees only the gap in the packet ids.
+    LostMarks,
     /// A fault may have held an expired message up on its way, which the consumer cannot know.
     ExpiredInTransit,
     /// Crashes and broken links can use up the attempts of a handler that says "not now".
@@ -63,6 +65,7 @@ impl Exemption {
             Exemption::BrokerLostData => 12.0,
             Exemption::UnmarkedRepeats => 1.0,
             Exemption::LostCopies => 1.0,
+            Exemption::LostMarks => 1.0,
             Exemption::ExpiredInTransit => 1.0,
             Exemption::AttemptsUsedByFaults => 2.0,
             Exemption::LetterOnlyInLog => 1.0,

@@ -936,3 +936,22 @@ fn a_message_with_qos_0_may_be_lost_only_if_the_next_leader_has_not_heard_it() {
     assert!(lose(Fact::Down("b".into())).is_empty());
     assert_eq!(lose(Fact::Down("a".into())), ["exact.lost-although-heard"]);
 }
+
+#[test]
+fn each_start_may_add_one_to_the_losses_of_a_full_queue() {
+    let mut plan = plan(Work::Consume(Consumer::default()));
+    plan.broker.queue_limit = Some(50);
+    for (reported, is_accepted) in [(2, true), (3, false)] {
+        let (node, failover) = ("b".to_owned(), None);
+        let history = [
+            phase(Phase::Start),
+            Fact::Published(2),
+            Fact::Started { node, failover },
+            Fact::Handled(vec![3]),
+            health(true, reported),
+            phase(Phase::Stop),
+        ];
+        let findings = judge(&plan, &History((0..).zip(history).collect()));
+        assert_eq!(findings.is_empty(), is_accepted, "{findings:?}");
+    }
+}

@@ -160,11 +160,23 @@ impl Court<'_> {
         let has_copies = self.plan.broker.copies && consumer.filters != Filters::One;
         if has_copies && (missing + 1..=2 * missing).contains(&reported) {
             self.exempt(Exemption::LostCopies);
+        } else if missing > 0
+            && (missing + 1..=missing + self.starts_beside_short_queue()).contains(&reported)
+        {
+            self.exempt(Exemption::LostMarks);
         } else if reported > missing {
             let detail =
                 format!("{reported} messages were reported as lost, but {missing} are missing");
             self.find(&["exact", "false-loss"], detail);
         }
+    }
+
+    /// Returns how many processes were started after the first ones, if the broker could drop their marks.
+    fn starts_beside_short_queue(&self) -> u64 {
+        let is_restart =
+            |(at, fact): &&(u64, Fact)| *at > 0 && matches!(fact, Fact::Started { .. });
+        let restarts = self.history.0.iter().filter(is_restart).count();
+        self.plan.broker.queue_limit.map_or(0, |_| restarts as u64)
     }
 
     fn count_is_not_too_low(
