@@ -217,9 +217,11 @@ impl<T> Buffer<T> {
         if id.number > 0 {
             self.is_handling = !is_last;
         }
+        // A repeat can be of any age, unless this node has heard the report before it.
+        let may_be_old = is_repeat && last.is_none_or(|it| id.skips(it));
         for entry in done {
             match *entry {
-                Done::Message(checksum) => self.remove_equal(checksum, is_repeat),
+                Done::Message(checksum) => self.remove_equal(checksum, may_be_old),
                 Done::Mark { mark } => {
                     if let Some(position) = self.position(mark) {
                         self.remove_before(position + 1);
@@ -229,12 +231,11 @@ impl<T> Buffer<T> {
         }
     }
 
-    fn remove_equal(&mut self, checksum: u32, is_repeat: bool) {
+    fn remove_equal(&mut self, checksum: u32, may_be_old: bool) {
         let start = self.next_start(0);
         match self.find(checksum, 0..start.unwrap_or(self.end)) {
             Some(position) => self.remove(position),
-            // A repeat can be of any age.
-            None if start.is_some() && !is_repeat && self.unmatched.len() < MAX_UNMATCHED => {
+            None if start.is_some() && !may_be_old && self.unmatched.len() < MAX_UNMATCHED => {
                 self.unmatched.push(checksum);
             }
             None => {}

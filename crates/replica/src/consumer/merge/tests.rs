@@ -225,6 +225,21 @@ fn a_committed_report_applies_once() {
 }
 
 #[test]
+fn a_committed_report_applies_beyond_a_missing_start_only_if_it_is_new() {
+    for is_new in [false, true] {
+        let (mut buffer, mut reporter) = (started(&[7, 7]), Reporter::new(1, 0, 1 << 20));
+        match is_new {
+            true => report(&mut buffer, &mut reporter, &[]),
+            false => reporter.on_sent(),
+        }
+        let committed = reporter.preview([Done::Message(7)]).remove(0);
+        buffer.on_signal(&Signal::Repeat(committed));
+        let remaining = if is_new { 1 } else { 2 };
+        assert_eq!(merged(&buffer, false, &ENDING).len(), remaining);
+    }
+}
+
+#[test]
 fn a_missed_report_empties_the_buffer() {
     let (mut buffer, mut reporter) = following(usize::MAX);
     hear(&mut buffer, &kept(&[1, 2, 3]));
