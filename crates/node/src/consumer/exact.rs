@@ -68,6 +68,7 @@ impl Exact {
     ) -> Result<Exact> {
         let reading = read_stamp(consumer, out, &receipt, side);
         let (stamp, ()) = tokio::try_join!(reading, round_trip(consumer, out))?;
+        let reports = receipt.reports.clone();
         let mut exact = Exact {
             receipts: Receipts::resume(receipt, stamp.as_deref().ok()),
             is_trusted: stamp.is_ok(),
@@ -89,7 +90,11 @@ impl Exact {
             );
         }
         if (!exact.is_trusted || !events.has_message()) && exact.receipts.has_expired(None) {
-            let retired = exact.receipts.retire();
+            let mut retired = exact.receipts.retire();
+            // A standby that is cut off learns from them that it has missed commits.
+            if let Some(retired) = &mut retired {
+                retired.reports = reports;
+            }
             store_receipt(consumer, out, retired).await?;
         }
         consumer.update(|it| it.is_inexact = !exact.is_trusted);
