@@ -63,6 +63,12 @@ fn lasting(bench: &Bench) -> Vec<(String, String)> {
             let words = ["state", "key", "incarnation", "session"].map(|field| &status[field]);
             (topic, format!("{words:?}"))
         }
+        // The committed entry is announced a moment after a write.
+        false if topic.ends_with("/leader") => {
+            let mut record: Value = serde_json::from_str(&payload).expect("JSON");
+            record["committed"] = Value::Null;
+            (topic, record.to_string())
+        }
         false => (topic, payload),
     };
     retained(&bench.url(), None)
