@@ -43,11 +43,20 @@ fn every_known_failure_still_fails() {
 fn no_fixed_failure_has_come_back() {
     testkit::require!(can_repeat());
     let none = testkit::temp_dir();
-    for file in std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/fixed")).unwrap() {
-        let (file, none) = (file.unwrap().path(), none.path().to_str().unwrap());
-        let (code, text) = scenarios(&["--plan", file.to_str().unwrap(), "--known", none]);
-        assert_eq!(code, Some(0), "{file:?}\n{text}");
-    }
+    let none = none.path().to_str().unwrap();
+    let folder = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/fixed")).unwrap();
+    let files = Vec::from_iter(folder.map(|it| it.unwrap().path()));
+    std::thread::scope(|scope| {
+        for part in files.chunks(files.len().div_ceil(2)) {
+            scope.spawn(move || {
+                for file in part {
+                    let (code, text) =
+                        scenarios(&["--plan", file.to_str().unwrap(), "--known", none]);
+                    assert_eq!(code, Some(0), "{file:?}\n{text}");
+                }
+            });
+        }
+    });
 }
 
 #[test]
