@@ -125,6 +125,8 @@ pub struct ConsumerInfo {
     pub wait: Option<u64>,
     pub wait_cause: Option<String>,
     pub caveat: Option<String>,
+    pub listening: Option<u64>,
+    pub caught_up: bool,
     pub problem: Option<String>,
 }
 
@@ -143,6 +145,8 @@ impl From<Health> for Answer {
             wait: it.wait_ms,
             wait_cause: it.wait_cause,
             caveat: it.caveat,
+            listening: it.listening_ms,
+            caught_up: it.is_caught_up,
             problem: it.problem.map(|it| it.to_string()),
         });
         Answer::Health {

@@ -135,8 +135,8 @@ pub use service_records::ServiceRecords;
 pub use trouble::{Trouble, Undecided};
 pub use utc::utc;
 pub use work::{
-    Availability, ConsumerProgress, HANG_GRACE, Overrun, OverrunTimer, Step, WorkEnd, WorkHistory,
-    WorkRecord, WorkState, WorkSummary,
+    Availability, ConsumerProgress, HANG_GRACE, MAX_LAG, Overrun, OverrunTimer, Step, WorkEnd,
+    WorkHistory, WorkRecord, WorkState, WorkSummary,
 };
 
 /// Another name for a successful [`Answer`].

@@ -344,6 +344,10 @@ export interface ConsumerStatus {
   waitCause: string | null;
   /** A kind of loss that the consumer would not notice, with the remedy. It does not change the verdict. */
   caveat: string | null;
+  /** For how many milliseconds it has listened without a gap, or `null` while it does not listen. */
+  listening: number | null;
+  /** Whether it has handled its backlog, and messages wait for less than a second, or for their batch. */
+  caughtUp: boolean;
   /** The milliseconds since the leader last finished a message. */
   idle: number | null;
   problem: string | null;

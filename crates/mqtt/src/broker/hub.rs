@@ -280,7 +280,7 @@ impl Hub {
             outbox.tell(Control::Subscribed { packet_id, granted });
             retained
                 .into_iter()
-                .for_each(|message| outbox.push(message, 1, None));
+                .for_each(|message| outbox.push(message, 1, BrokerQuirks::default()));
         });
     }
 
@@ -317,8 +317,8 @@ impl State {
             };
             for wishes in wishes.chunks(per_copy) {
                 let copy = copy_for(&message, wishes);
-                let limit = self.quirks.queue_limit;
-                self.with(number, |outbox| outbox.push(copy, wishes.len(), limit));
+                let quirks = self.quirks;
+                self.with(number, |outbox| outbox.push(copy, wishes.len(), quirks));
             }
         }
         if message.retain && !self.quirks.retains_nothing {

@@ -31,6 +31,8 @@ pub(super) struct Backlog {
     /// The size of the messages in both queues.
     bytes: usize,
     last_id: u16,
+    /// The id of the last message that was sent, if only those get one.
+    last_sent_id: Option<u16>,
 }
 
 impl Outbox {
@@ -60,7 +62,10 @@ impl Outbox {
     ///
     /// Packet ids are given out as by Mosquitto, on which consumers rely: in sequence, and also to messages that are
     /// dropped. With MQTT 3.1.1 those include the copies for further subscriptions.
-    pub(super) fn push(&mut self, message: Message, filters: usize, queue_limit: Option<usize>) {
+    pub(super) fn push(&mut self, message: Message, filters: usize, quirks: BrokerQuirks) {
+        if quirks.numbers_on_sending {
+            self.backlog.last_sent_id.get_or_insert(0);
+        }
         let id = next_id(self.backlog.last_id);
         if message.qos != QoS::AtMostOnce {
             let copies = if self.protocol == Protocol::V311 {
@@ -70,7 +75,7 @@ impl Outbox {
             };
             self.backlog.last_id = (1..copies).fold(id, |id, _| next_id(id));
         }
-        let is_full = queue_limit.is_some_and(|it| self.backlog.waiting.len() >= it);
+        let is_full = (quirks.queue_limit).is_some_and(|it| self.backlog.waiting.len() >= it);
         if is_full || self.bytes.len().max(self.backlog.bytes) > MAX_BYTES {
             return;
         }
@@ -133,8 +138,10 @@ impl Outbox {
         while self.backlog.unacknowledged.len() < usize::from(self.receive_maximum)
             && let Some((id, stored)) = self.backlog.waiting.pop_front()
         {
+            let id = self.backlog.last_sent_id.map_or(id, next_id);
             match stored.unexpired() {
                 Some(message) if self.write(&message, id, false) => {
+                    self.backlog.last_sent_id = self.backlog.last_sent_id.and(Some(id));
                     self.backlog.unacknowledged.push_back((id, message));
                 }
                 _ => self.backlog.bytes -= size(&stored.message),

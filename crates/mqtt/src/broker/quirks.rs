@@ -15,6 +15,8 @@ pub struct BrokerQuirks {
     /// How many messages with QoS 1 wait for a client, beyond those that were sent. Further ones are dropped. Clients of
     /// MQTT 3.1.1 get 20 at a time. An unconfigured Mosquitto has a limit of 1,000.
     pub queue_limit: Option<usize>,
+    /// A message gets its packet id only when it is sent, as on EMQX. So one that is dropped leaves no gap.
+    pub numbers_on_sending: bool,
     /// The broker says that it retains no messages, and hangs up at one.
     pub retains_nothing: bool,
     /// `$SYS/broker/version` says that this is Mosquitto. Otherwise `$SYS` is hidden, as behind most access lists.

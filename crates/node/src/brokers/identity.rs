@@ -18,7 +18,7 @@ pub enum BrokerKind {
 }
 
 /// The topics on which Mosquitto retains its version and the state of each bridge.
-const VERSION: &str = "$SYS/broker/version";
+pub(super) const VERSION: &str = "$SYS/broker/version";
 const BRIDGES: &str = "$SYS/broker/connection/+/state";
 
 /// The topic on which EMQX retains the names of its nodes.

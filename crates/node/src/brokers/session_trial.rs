@@ -6,8 +6,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use mqtt::{Event, Events, Incoming, Options, Persistence, Publisher, Qos, SessionSetup};
+use mqtt::{
+    Event, Events, Incoming, Options, Persistence, Properties, Publisher, Qos, SessionSetup,
+    Version,
+};
 use tokio::time::{Instant, sleep, timeout};
+
+use super::identity::{BrokerKind, VERSION, identify};
 
 /// How long any one answer may take.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
@@ -17,6 +22,9 @@ const OVERTAKING: Duration = Duration::from_secs(1);
 
 /// The pause after a CONNECT that was refused.
 const CONNECT_PAUSE: Duration = Duration::from_millis(1_100);
+
+/// The time after which a message with an expiry of one second is gone, on a broker that counts whole seconds.
+const EXPIRED: Duration = Duration::from_millis(2_200);
 
 const PERSISTENCE: Persistence = Persistence::new(Duration::from_mins(5), 1 << 20);
 
@@ -72,8 +80,6 @@ impl SessionTrial {
 
     /// Returns whether the broker numbers a session's messages in sequence, also across its connections, and repeats an
     /// unacknowledged one with its id and the DUP flag. An id then identifies a message, and a gap is a loss.
-    ///
-    /// A message that expires in the queue would show more, but consumers with the filter `#` would count it as lost.
     pub async fn keeps_ids(&self) -> Option<bool> {
         // A restart of the broker can spoil one attempt.
         for _ in 0..2 {
@@ -121,6 +127,58 @@ impl SessionTrial {
         Some(is_in_sequence && repeats > 0)
     }
 
+    /// Returns whether a message that the broker drops leaves a gap in the packet ids. EMQX numbers only what it sends.
+    ///
+    /// The test lets a message expire, which a consumer whose filter matches the topic may count as a loss. Without
+    /// MQTT 5, only Mosquitto passes.
+    pub(crate) async fn shows_drops(&self) -> Option<bool> {
+        let mut options = self.options.clone();
+        options.version = Version::Auto;
+        options.persistence = Some(Persistence {
+            window: 1,
+            is_clean: true,
+            ..Persistence::new(Duration::ZERO, PERSISTENCE.max_incoming)
+        });
+        let mut client = Client::reconnect(options, &self.client_ids[0]).await?;
+        if !client.publisher.is_v5() {
+            client.publisher.disconnect().await;
+            return self.is_mosquitto().await;
+        }
+        let shows_drops = self.let_expire(&mut client).await;
+        client.publisher.disconnect().await;
+        shows_drops
+    }
+
+    async fn let_expire(&self, client: &mut Client) -> Option<bool> {
+        client.subscribe(&self.topic).await?;
+        let expiring = Properties {
+            expiry_seconds: Some(1),
+            ..Properties::default()
+        };
+        // The first message fills the window, so the other two wait at the broker.
+        for properties in [Properties::default(), expiring, Properties::default()] {
+            self.publish_with(client, properties).await?;
+        }
+        let first = client.message(|_| true).await?.packet_id?;
+        sleep(EXPIRED).await;
+        client.publisher.acknowledge(first);
+        let next = client.message(|_| true).await?.packet_id?;
+        Some(next == first.wrapping_add(2))
+    }
+
+    /// Returns whether the broker says that it is Mosquitto.
+    pub(crate) async fn is_mosquitto(&self) -> Option<bool> {
+        let mut client = Client::reconnect(self.options.clone(), &self.client_ids[1]).await?;
+        let mut messages = Vec::new();
+        if client.subscribe(VERSION).await.is_some() {
+            let version = timeout(OVERTAKING, client.message(|_| true)).await;
+            messages.extend(version.ok().flatten());
+        }
+        let is_connected = client.publisher.epoch().is_some();
+        client.publisher.disconnect().await;
+        is_connected.then(|| matches!(identify(&messages)[0], BrokerKind::OneProcess(_)))
+    }
+
     /// Returns whether a client of MQTT 3.1.1 gets a copy of a message for each filter that matches. With MQTT 5 there is
     /// no result.
     pub async fn sends_copies(&self) -> Option<bool> {
@@ -161,9 +219,13 @@ impl SessionTrial {
     }
 
     async fn publish(&self, client: &Client) -> Option<()> {
+        self.publish_with(client, Properties::default()).await
+    }
+
+    async fn publish_with(&self, client: &Client, properties: Properties) -> Option<()> {
         let sent = client
             .publisher
-            .publish_acknowledged(&*self.topic, self.payload.clone(), false)
+            .publish_acknowledged_with(&*self.topic, self.payload.clone(), false, properties)
             .ok()?;
         timeout(ANSWER_TIMEOUT, sent.done()).await.ok()?.ok()
     }

@@ -10,6 +10,7 @@ use tokio::time::Instant;
 use super::consume::Consumer;
 use super::listener::State;
 use super::loss_watch::LossWatch;
+use super::standby_buffers;
 use super::waiting::Waiting;
 use super::window::Window;
 use crate::error::Result;
@@ -101,20 +102,45 @@ impl CatchUp {
         }
     }
 
-    /// Waits for the listener to hear all reports. Returns false if it does not, and there can be no merge.
-    pub(super) async fn prepare(&mut self, consumer: &Consumer, window: &Window) -> bool {
-        if self.merge.is_none() {
-            self.await_listener(consumer).await;
-            if self.has_lost_listener {
-                return false;
-            }
-            let buffer = &consumer.listener.state().buffer;
-            self.merge = Some(Merge::new(buffer, self.is_new_session, window.unreported()));
-            if self.is_new_connection && buffer.may_repeat() {
-                self.repeats = 2 * consumer.options.limit() + UNREPORTED;
-            }
+    /// Waits for the listener to hear all reports, and completes its buffer. Returns false if there can be no merge.
+    pub(super) async fn prepare(
+        &mut self,
+        consumer: &Consumer,
+        window: &mut Window,
+    ) -> Result<bool> {
+        if self.merge.is_some() {
+            return Ok(true);
         }
-        true
+        self.await_listener(consumer).await;
+        if consumer.listener.state().buffer.lacks_messages() && consumer.count_standbys() > 0 {
+            Box::pin(self.ask_standbys(consumer, window)).await?;
+        }
+        if self.has_lost_listener {
+            return Ok(false);
+        }
+        let buffer = &consumer.listener.state().buffer;
+        self.merge = Some(Merge::new(buffer, self.is_new_session, window.unreported()));
+        if self.is_new_connection && buffer.may_repeat() {
+            self.repeats = 2 * consumer.options.limit() + UNREPORTED;
+        }
+        Ok(true)
+    }
+
+    async fn ask_standbys(&mut self, consumer: &Consumer, window: &mut Window) -> Result<()> {
+        consumer.await_listener().await;
+        let progress = window.progress.as_ref().expect("`begin` has checked it");
+        if !consumer.listener.state().buffer.is_on()
+            || !standby_buffers::fetch(consumer, progress).await?
+        {
+            return Ok(());
+        }
+        // The buffer may lack the marks so far if it has only just started.
+        let has_end = |(_, mark): &(u64, u64)| consumer.listener.state().buffer.has_heard(*mark);
+        if std::mem::take(&mut self.has_lost_listener) || !self.ends.iter().all(has_end) {
+            (self.ends, self.unheard) = Default::default();
+            self.request_end(consumer, window).await?;
+        }
+        Ok(())
     }
 
     /// Waits until the listener has the oldest of the `unheard` marks.

@@ -9,13 +9,14 @@ use std::fmt::Display;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use mqtt::Incoming;
+use mqtt::{Incoming, rt};
 use replica::consumer::{BatchSize, Signal};
 use replica::{Action, ConsumerProgress, KeyRange, Step, Transaction};
 
 use super::listener::{Listener, MARKS, REPORTS};
 use super::stored_attempts::{COPY, PASS_COPY};
 use super::{ConsumeOptions, Output, exact, handling};
+use crate::boxed::boxed;
 use crate::brokers::setup::{checked, plain_session};
 use crate::clock;
 use crate::error::messaging::MessagingError;
@@ -30,7 +31,7 @@ const DEFAULT_BATCH: usize = 100;
 
 const SHARED_FILTER: &str = "a broker can forget a `$share` filter when it restarts, as Mosquitto does, and messages are then lost unnoticed; \
      remove that prefix, since only the leader subscribes anyway";
-const UNSEEN_DROPS: &str = "this broker does not show when it drops messages, so those would not be counted as lost; \
+const UNSEEN_DROPS: &str = "this broker may not show when it drops messages, and those would not be counted as lost; \
      make its queue long enough for the longest backlog";
 
 /// # Handling messages on the leader
@@ -38,7 +39,7 @@ impl RaftNode {
     /// Calls `handler` for each message that matches `filters`, whenever this node is the leader.
     ///
     /// Call this on every node with the same `name`, which follows the rules for a node's name. Each message is handled
-    /// **at least once and in order**, if the broker has kept it or the next leader
+    /// **at least once and in order**, if the broker has kept it or a node
     /// [has heard it](ConsumeOptions::standbys_listen). It is acknowledged when the handler has returned `Ok` and the
     /// broker has accepted what the handler published.
     ///
@@ -366,7 +367,19 @@ impl Consumer {
         if self.filters.iter().any(|it| filter::is_shared(it)) {
             return Some(SHARED_FILTER);
         }
-        (self.traits().keeps_ids.get() == Some(&false)).then_some(UNSEEN_DROPS)
+        let results = [&self.traits().keeps_ids, &self.traits().shows_drops];
+        (results.iter().any(|it| it.get() == Some(&false))).then_some(UNSEEN_DROPS)
+    }
+
+    /// Returns the topic on which this node tests whether the broker shows its drops.
+    pub(super) fn drop_test_topic(&self) -> String {
+        let node = crc32fast::hash(self.node.name().as_bytes());
+        format!("{}/consumers/test-{node:08x}", self.node.topic_root())
+    }
+
+    pub(super) fn test_drops(&self) {
+        let testing = BrokerTraits::test_drops(Arc::clone(&self.endpoint), self.drop_test_topic());
+        rt::spawn(boxed(testing));
     }
 
     pub(super) fn broker_retains_nothing(&self) -> bool {

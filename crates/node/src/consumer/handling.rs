@@ -2,6 +2,7 @@
 
 use std::fmt::Display;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use mqtt::rt;
 use tokio::time::timeout;
@@ -36,6 +37,8 @@ pub(super) async fn run<T, E: From<Error> + Display>(
     // On a standby too. The test would delay an exact count's failover, and the report of what any failover has lost.
     let (endpoint, topic) = (Arc::clone(&consumer.endpoint), consumer.own_topic.clone());
     rt::spawn(boxed(BrokerTraits::test_ids_ahead(endpoint, topic)));
+    let is_overheard = consumer.matches(&consumer.drop_test_topic());
+    (consumer.traits().is_overheard).fetch_or(is_overheard, Ordering::Relaxed);
     let _listening = consumer.start_listening();
     let mut inbox = Box::new(Inbox::new(&consumer));
     tokio::select! {

@@ -20,6 +20,7 @@ use replica::Step;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep};
 
+use super::backlog::Backlog;
 use super::catch_up::CatchUp;
 use super::consume::Consumer;
 use super::copies::{Copies, Kind, Packet};
@@ -189,6 +190,13 @@ impl<'a> Inbox<'a> {
         {
             connection.subscribe(Vec::new(), self.consumer.filters.clone())?;
         }
+        if connection.catch_up.is_none()
+            && connection.pending == 0
+            && !self.consumer.traits().is_testing()
+            && connection.backlog.needs_marker()
+        {
+            self.losses.request_marker(out.publisher());
+        }
         connection.next_event(self.consumer).await
     }
 
@@ -343,6 +351,9 @@ impl<'a> Inbox<'a> {
             let pushed = connection.push(consumer, &mut self.losses, message).await;
             return consumer.unless_interrupted(pushed, out).map(drop);
         }
+        if message.topic == consumer.own_topic && connection.catch_up.is_none() {
+            connection.backlog.on_passed();
+        }
         if let Some(signal) = consumer.signal(&message).filter(|_| !is_copy) {
             let taken = Box::pin(connection.on_signal(consumer, &mut self.losses, &signal)).await;
             consumer.unless_interrupted(taken, out)?;
@@ -405,6 +416,9 @@ impl<'a> Inbox<'a> {
                 has_overflowed: false,
                 idle: IdleCheck::default(),
                 catch_up: None,
+                backlog: Backlog::new(consumer),
+                checked_marks: None,
+                overtaken_start: None,
             };
             if let Some(prepared) = consumer.unless_interrupted(prepared, &out)?
                 && out.is_active()
@@ -415,6 +429,7 @@ impl<'a> Inbox<'a> {
             let testing =
                 BrokerTraits::test(Arc::clone(&consumer.endpoint), consumer.own_topic.clone());
             rt::spawn(boxed(testing));
+            consumer.test_drops();
             Ok(connection)
         })
     }

@@ -1,5 +1,6 @@
 //! One connection of an [`Inbox`](crate::consumer::inbox::Inbox): its settings, its start, and the waits for its events.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,6 +9,7 @@ use replica::Step;
 use replica::consumer::Signal;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::backlog::Backlog;
 use super::catch_up::{CatchUp, Parts};
 use super::consume::Consumer;
 use super::copies::Packet;
@@ -37,6 +39,9 @@ const CONNECT_COMMITS: u32 = 10;
 /// How many messages may wait. It is well below the number of packet ids, so that no two of them share one.
 const MAX_WAITING: usize = 1 << 14;
 
+/// For how many marks a listener can say that messages were missed.
+const MAX_CHECKED_MARKS: usize = 16;
+
 pub(super) struct Connection {
     pub(super) events: Events,
     pub(super) window: Window,
@@ -53,6 +58,11 @@ pub(super) struct Connection {
     pub(super) has_overflowed: bool,
     pub(super) idle: IdleCheck,
     pub(super) catch_up: Option<Box<CatchUp>>,
+    pub(super) backlog: Backlog,
+    /// The latest marks before which the session should have had every message, or `None` while there are other gaps.
+    pub(super) checked_marks: Option<VecDeque<u64>>,
+    /// The last start that messages with QoS 0 have overtaken, until it arrives.
+    pub(super) overtaken_start: Option<u64>,
 }
 
 pub(super) async fn until_connected(
@@ -135,13 +145,14 @@ impl Connection {
         losses: &mut LossWatch<'_>,
         next: u32,
     ) -> Result<()> {
+        self.checked_marks = None;
         if self.catch_up.is_none()
             && let Some(mut catch_up) = CatchUp::begin(consumer, &mut self.window, false).await?
         {
             catch_up.request_end(consumer, &mut self.window).await?;
             self.catch_up = Some(Box::new(catch_up));
         }
-        if let Some((catch_up, mut parts)) = self.merging(consumer, losses).await {
+        if let Some((catch_up, mut parts)) = self.merging(consumer, losses).await? {
             catch_up.on_gap(&mut parts, next);
         }
         Ok(())
@@ -154,11 +165,13 @@ impl Connection {
         losses: &mut LossWatch<'_>,
         message: Incoming,
     ) -> Result<()> {
-        let Some(waiting) = self.window.admit(consumer, losses, message) else {
+        let Some(mut waiting) = self.window.admit(consumer, losses, message) else {
             return Ok(());
         };
+        waiting.ahead_of = self.overtaken_start.filter(|_| waiting.packet_id.is_none());
+        self.backlog.on_message();
         if self.catch_up.is_some()
-            && let Some((catch_up, mut parts)) = Box::pin(self.merging(consumer, losses)).await
+            && let Some((catch_up, mut parts)) = Box::pin(self.merging(consumer, losses)).await?
         {
             return Box::pin(catch_up.on_message(&mut parts, waiting)).await;
         }
@@ -173,15 +186,38 @@ impl Connection {
         losses: &mut LossWatch<'_>,
         signal: &Signal,
     ) -> Result<()> {
-        if let Some((catch_up, mut parts)) = self.merging(consumer, losses).await
-            && catch_up.on_signal(&mut parts, signal).await
-        {
-            self.catch_up = None;
+        let mut has_merged = false;
+        if let Some((catch_up, mut parts)) = self.merging(consumer, losses).await? {
+            has_merged = catch_up.on_signal(&mut parts, signal).await;
         }
         match *signal {
-            Signal::Mark(mark) | Signal::Start(mark) => self.window.pass_mark(mark).await,
-            _ => Ok(()),
+            Signal::Mark(mark) | Signal::Start(mark) => {
+                self.overtaken_start.take_if(|it| *it == mark);
+                if let Some(marks) = &mut self.checked_marks {
+                    marks.push_front(mark);
+                    marks.truncate(MAX_CHECKED_MARKS);
+                }
+                self.window.pass_mark(mark).await?;
+            }
+            Signal::Starting(start) => self.overtaken_start = Some(start),
+            Signal::Missed {
+                mark,
+                count,
+                filters,
+            } if filters == consumer.filters_checksum() => {
+                if let Some(marks) = self.checked_marks.as_mut().filter(|it| it.contains(&mark)) {
+                    // The other listeners say the same.
+                    marks.retain(|it| *it != mark);
+                    losses.on_missed(count);
+                }
+            }
+            _ => {}
         }
+        if has_merged {
+            (self.catch_up, self.checked_marks) = (None, Some(VecDeque::new()));
+            self.backlog.on_merged(consumer);
+        }
+        Ok(())
     }
 
     /// No message has come for a while.
@@ -200,24 +236,19 @@ impl Connection {
         &'a mut self,
         consumer: &'a Consumer,
         losses: &'a mut LossWatch<'b>,
-    ) -> Option<(&'a mut CatchUp, Parts<'a, 'b>)> {
-        if !self
-            .catch_up
-            .as_mut()?
-            .prepare(consumer, &self.window)
-            .await
+    ) -> Result<Option<(&'a mut CatchUp, Parts<'a, 'b>)>> {
+        let window = &mut self.window;
+        if let Some(catch_up) = &mut self.catch_up
+            && !catch_up.prepare(consumer, window).await?
         {
             self.catch_up = None;
         }
-        let window = &mut self.window;
-        Some((
-            self.catch_up.as_mut()?,
-            Parts {
-                consumer,
-                window,
-                losses,
-            },
-        ))
+        let parts = Parts {
+            consumer,
+            window,
+            losses,
+        };
+        Ok(self.catch_up.as_deref_mut().map(|it| (it, parts)))
     }
 
     /// Whether the listener has every message that this connection has not handled.
@@ -245,6 +276,9 @@ impl Connection {
         if let Some(event) = self.events.try_next() {
             return Ok(Some(event));
         }
+        if self.catch_up.is_none() && self.pending == 0 {
+            self.backlog.on_idle(consumer);
+        }
         let pause = PAUSE.max(PAUSE_COMMITS * consumer.node.shared().commit_time.get());
         if let Ok(event) = timeout(pause, self.events.next()).await {
             return event.map(Some).ok_or(Error::Closed);
@@ -252,6 +286,9 @@ impl Connection {
         if self.window.out.publisher().is_broker_silent() {
             consumer.set_step(Step::Unreachable);
         } else if self.pending == 0 {
+            if self.catch_up.is_none() {
+                self.backlog.on_passed();
+            }
             consumer.set_step(Step::Waiting);
             // The messages that the handler was waiting with have expired.
             consumer.end_wait();

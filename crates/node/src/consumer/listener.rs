@@ -7,11 +7,14 @@ use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
 use mqtt::Incoming;
-use replica::consumer::Buffer;
+use raft::Time;
+use replica::consumer::{Answers, Buffer};
+use replica::{ActiveNode, PresenceRole};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 
 use super::consume::Consumer;
+use crate::messaging::message::checksum;
 use crate::mutex::lock;
 
 /// The ends of the consumer's topics for marks, which its session receives too, and for reports.
@@ -19,6 +22,9 @@ pub(super) const MARKS: &str = "-marks";
 pub(super) const REPORTS: &str = "-reports";
 
 pub(super) const BUFFER_LIMIT: usize = 64 << 20;
+
+/// How many standbys listen.
+pub(super) const STANDBYS: usize = 2;
 
 /// How long the broker may take to return a mark, and the same in commit times.
 const ECHO_TIMEOUT: Duration = Duration::from_secs(2);
@@ -39,6 +45,16 @@ pub(super) struct State {
     pub(super) is_subscribed: bool,
     /// The term in which this node has last handled messages without reporting them.
     pub(super) unreported_term: Option<u64>,
+    /// When the buffer's latest start came.
+    pub(super) started_at: Time,
+    /// The answers of the standbys, while this node waits for them.
+    pub(super) answers: Option<Answers>,
+}
+
+/// Returns the checksum and the size of a message.
+pub(super) fn measure(message: &Incoming) -> (u32, usize) {
+    let size = message.topic.len() + message.payload.len() + message.properties.size();
+    (checksum(&message.topic, &message.payload), size)
 }
 
 impl Listener {
@@ -49,6 +65,8 @@ impl Listener {
                 has_access: None,
                 is_subscribed: false,
                 unreported_term: None,
+                started_at: Time(0),
+                answers: None,
             }),
             changed: Notify::new(),
             must_reconnect: Notify::new(),
@@ -102,17 +120,38 @@ impl Consumer {
             && self.traits().keeps_ids.get() != Some(&false)
     }
 
-    /// Waits a while for the listener to find out whether the node can report, and to resume if it has messages.
+    /// Waits a while for the listener to find out whether the node can report, and to resume if any buffer may have messages.
     pub(super) async fn await_listener(&self) {
+        let is_alone = self.count_standbys() == 0;
         let is_ready = |state: &State| match state.has_access {
             Some(true) => {
                 state.buffer.is_on()
-                    || state.buffer.is_empty()
+                    || state.buffer.is_empty() && is_alone
                     || state.is_subscribed && state.buffer.is_full()
             }
             access => access.is_some(),
         };
         self.listener.wait_for(self.echo_deadline(), is_ready).await;
+    }
+
+    /// Returns the nodes that are online and could lead, except for this one of them.
+    pub(super) fn candidates(&self, except: Option<&str>) -> Vec<ActiveNode> {
+        let mut nodes = self.node.presence_manager().active_nodes();
+        nodes.retain(|it| {
+            let can_lead = !matches!(it.role(), PresenceRole::Witness | PresenceRole::Legacy);
+            can_lead && Some(it.name.as_str()) != except
+        });
+        nodes
+    }
+
+    /// Returns how many other nodes should be listening.
+    pub(super) fn count_standbys(&self) -> usize {
+        self.candidates(Some(self.node.name())).len().min(STANDBYS)
+    }
+
+    /// Nodes with different filters hear different messages.
+    pub(super) fn filters_checksum(&self) -> u32 {
+        crc32fast::hash(self.filters.join("\0").as_bytes())
     }
 
     pub(super) fn echo_deadline(&self) -> Instant {

@@ -4,23 +4,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mqtt::{Event, Incoming, Persistence, Publisher, Qos, SessionSetup, rt};
+use replica::ActiveNode;
 use replica::consumer::Signal;
-use replica::{ActiveNode, PresenceRole};
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
-use super::MAX_INCOMING;
 use super::consume::Consumer;
 use super::copies::{Copies, Kind};
 use super::inbox_connection::until_connected;
-use super::listener::{BUFFER_LIMIT, MARKS, REPORTS};
+use super::listener::{BUFFER_LIMIT, MARKS, REPORTS, STANDBYS, measure};
+use super::{MAX_INCOMING, standby_buffers};
 use crate::boxed::boxed;
 use crate::brokers::setup::random;
-use crate::messaging::message::checksum;
+use crate::clock;
 use crate::messaging::traits::BrokerTraits;
 
-/// How many standbys listen, and how many nodes while any of them may become the leader.
-const STANDBYS: usize = 2;
+/// How many nodes listen while any of them may become the leader.
 const CANDIDATES: usize = 5;
 
 /// How often a node looks whether it is among them.
@@ -33,23 +32,24 @@ const REFUSED_PAUSE: Duration = Duration::from_mins(1);
 /// How many connections in a row may end without a mark before that counts as a refusal.
 const MAX_FAILURES: u32 = 3;
 
-/// Ends the listening task when it is dropped.
-pub(super) struct Listening(JoinHandle<()>);
+/// Ends a task when it is dropped.
+pub(super) struct AbortOnDrop(JoinHandle<()>);
 
-impl Drop for Listening {
+impl Drop for AbortOnDrop {
     fn drop(&mut self) {
         self.0.abort();
     }
 }
 
 impl Consumer {
-    pub(super) fn start_listening(self: &Arc<Self>) -> Listening {
+    pub(super) fn start_listening(self: &Arc<Self>) -> AbortOnDrop {
         let mut task = Task {
             consumer: Arc::clone(self),
             leader: None,
             checked_at: Instant::now(),
+            answering: None,
         };
-        Listening(rt::spawn(boxed(async move { task.run().await })))
+        AbortOnDrop(rt::spawn(boxed(async move { task.run().await })))
     }
 }
 
@@ -58,6 +58,8 @@ struct Task {
     /// The name and term of the last leader that this node has known.
     leader: Option<(String, u64)>,
     checked_at: Instant,
+    /// The task that sends this node's buffer to the leader.
+    answering: Option<AbortOnDrop>,
 }
 
 /// How a connection has ended.
@@ -80,6 +82,7 @@ impl Task {
                 continue;
             }
             let end = self.listen().await.unwrap_or(End::Failed);
+            self.answering = None;
             listener.on_interrupted();
             failures = if end == End::Failed { failures + 1 } else { 0 };
             if failures < MAX_FAILURES {
@@ -132,11 +135,7 @@ impl Task {
             let buffer = &mut self.consumer.listener.state().buffer;
             buffer.on_leader(status.term, former.map(|(_, term)| term));
         }
-        let mut standbys = node.presence_manager().active_nodes();
-        standbys.retain(|it| {
-            let can_lead = !matches!(it.role(), PresenceRole::Witness | PresenceRole::Legacy);
-            can_lead && Some(it.name.as_str()) != status.leader.as_deref()
-        });
+        let standbys = self.consumer.candidates(status.leader.as_deref());
         let rank = |it: &ActiveNode| {
             let is_voter = status.voters.iter().any(|name| name == it.name.as_str());
             (!is_voter, it.metric, it.name.clone())
@@ -184,8 +183,8 @@ impl Task {
             if listener.state().buffer.needs_start() {
                 let mark = u64::from_be_bytes(random().ok()?);
                 listener.state().buffer.on_starting(mark);
-                let (topic, start) = (consumer.topic(MARKS), Signal::Start(mark).encode());
-                let _ = publisher.publish(topic, start.into(), Qos::AtLeastOnce, false);
+                self.tell_session(&publisher, &Signal::Starting(mark), Qos::AtMostOnce);
+                self.tell_session(&publisher, &Signal::Start(mark), Qos::AtLeastOnce);
                 deadline = Some(consumer.echo_deadline());
             }
             let broken = if has_started {
@@ -229,7 +228,7 @@ impl Task {
                 _ => {}
             }
             if deadline.is_some() && listener.state().buffer.is_on() {
-                listener.update(|state| state.has_access = Some(true));
+                listener.update(|it| (it.has_access, it.started_at) = (Some(true), clock::now()));
                 (has_started, deadline) = (true, None);
             }
         }
@@ -238,7 +237,7 @@ impl Task {
         Some(End::Unwanted)
     }
 
-    fn on_message(&self, mut message: Incoming, publisher: &Publisher, copies: &mut Copies) {
+    fn on_message(&mut self, mut message: Incoming, publisher: &Publisher, copies: &mut Copies) {
         let consumer = &self.consumer;
         // MQTT 3.1.1 replays retained messages for every SUBSCRIBE.
         let is_replay = message.retained && !publisher.is_v5();
@@ -246,13 +245,15 @@ impl Task {
             return;
         }
         if let Some(signal) = consumer.signal(&message) {
-            (consumer.listener).update(|state| state.buffer.on_signal(&signal));
-            if matches!(signal, Signal::Start(_)) {
-                self.announce_lead(publisher);
-            }
+            self.on_signal(&signal, publisher);
+        } else if message.topic.strip_prefix(&consumer.topic_stem) == Some(REPORTS) {
+            (consumer.listener).update(|it| {
+                it.answers
+                    .iter_mut()
+                    .for_each(|it| it.push(&message.payload))
+            });
         } else if !consumer.is_own_traffic(&message.topic) {
-            let size = message.topic.len() + message.payload.len() + message.properties.size();
-            let sum = checksum(&message.topic, &message.payload);
+            let (sum, size) = measure(&message);
             message.packet_id = None;
             let has_filled = consumer.listener.state().buffer.push(sum, size, message);
             if has_filled {
@@ -264,6 +265,36 @@ impl Task {
                 });
             }
         }
+    }
+
+    fn on_signal(&mut self, signal: &Signal, publisher: &Publisher) {
+        let (consumer, listener) = (&self.consumer, &self.consumer.listener);
+        listener.update(|state| state.buffer.on_signal(signal));
+        let missed = listener.state().buffer.take_missed();
+        if let Some((mark, count)) = missed {
+            let filters = consumer.filters_checksum();
+            let missed = Signal::Missed {
+                mark,
+                count,
+                filters,
+            };
+            self.tell_session(publisher, &missed, Qos::AtMostOnce);
+        }
+        let own_request = listener.state().answers.as_ref().map(|it| it.fence());
+        match *signal {
+            Signal::Start(_) => self.announce_lead(publisher),
+            Signal::Request(request) if own_request != Some(request.fence) => {
+                let sending = standby_buffers::answer(consumer, publisher, request);
+                let task = rt::spawn(boxed(async { sending.await.unwrap_or_default() }));
+                self.answering = Some(AbortOnDrop(task));
+            }
+            _ => {}
+        }
+    }
+
+    fn tell_session(&self, publisher: &Publisher, signal: &Signal, qos: Qos) {
+        let topic = self.consumer.topic(MARKS);
+        let _ = publisher.publish(topic, signal.encode().into(), qos, false);
     }
 
     /// Tells the other listeners that this node is going to report, if it is the leader.

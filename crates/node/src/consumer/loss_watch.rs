@@ -217,8 +217,21 @@ impl<'a> LossWatch<'a> {
     /// Adds a loss that the caller logs. `count` is 0 if the number of messages is unknown.
     pub(super) fn add(&mut self, count: u64) {
         self.losses.add(count, wall_clock());
+        self.consumer.update(|it| it.listening_since = clock::now());
         self.is_unsaved = true;
         self.show();
+    }
+
+    /// A listener has heard messages that the session has not had, although its packet ids show no gap.
+    pub(super) fn on_missed(&mut self, count: u32) {
+        // Other brokers may deliver a message before a mark to one client, and after it to another.
+        if self.consumer.traits().shows_drops.get() == Some(&true) {
+            self.add(count.into());
+            self.consumer.warn(&format!(
+                "{count} messages with QoS 0 were lost: the broker dropped them because this node did not read them in time; \
+                 publish with QoS 1, or raise Mosquitto's max_queued_messages"
+            ));
+        }
     }
 
     /// Shows for a while that messages may have been counted twice.

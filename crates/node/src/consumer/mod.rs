@@ -10,11 +10,13 @@
 //! ```
 //!
 //! - `inbox`, `inbox_connection`, `prepared` and `recorded_filters` connect and subscribe.
-//! - `listener`, `listener_task`, `progress` and `catch_up` keep the messages that the session may lose, and fill them in.
+//! - `listener`, `listener_task`, `progress`, `standby_buffers` and `catch_up` keep the messages that the session may lose, and fill them in.
 //! - `copies`, `withheld`, `loss_watch` and `idle_check` notice repeated messages, lost ones and a dead connection.
+//! - `backlog` tells the status whether the consumer has caught up.
 //! - `call_watch`, `stored_attempts` and `dead_letter` deal with a handler that fails.
 //! - `exact` and `staged` commit a handler's writes exactly once.
 
+mod backlog;
 mod call_watch;
 mod catch_up;
 mod consume;
@@ -36,6 +38,7 @@ mod progress;
 mod recorded_filters;
 mod retained;
 mod staged;
+mod standby_buffers;
 mod stored_attempts;
 mod waiting;
 mod window;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use mqtt::Qos;
-use replica::consumer::{Done, Report, Reporter, Signal};
+use replica::consumer::{Done, Report, Reporter, Request, Signal};
 use tokio::time::Instant;
 
 use super::Output;
@@ -79,7 +79,7 @@ impl Progress {
 
     /// Reports these entries now or soon. Call this before they are acknowledged.
     pub(super) async fn add(&mut self, done: Vec<Done>) -> Result<()> {
-        let has_message = done.iter().any(|it| matches!(it, Done::Message(_)));
+        let has_message = done.iter().any(|it| !matches!(it, Done::Mark { .. }));
         // A listener must know of every start that has left the session.
         let has_mark = done.iter().any(|it| matches!(it, Done::Mark { .. }));
         self.reporter.extend(done);
@@ -134,6 +134,15 @@ impl Progress {
         };
         self.publish_on(topic, &Signal::Fence(fence)).await?;
         Ok(fence)
+    }
+
+    pub(super) fn reporter(&self) -> &Reporter {
+        &self.reporter
+    }
+
+    /// Asks the standbys for their buffers.
+    pub(super) async fn request(&self, request: Request) -> Result<()> {
+        self.publish(&Signal::Request(request)).await
     }
 
     async fn publish(&self, signal: &Signal) -> Result<()> {

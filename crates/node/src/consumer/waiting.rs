@@ -15,6 +15,8 @@ pub(super) struct Waiting {
     pub(super) skipped: Vec<u16>,
     /// The marks that came next.
     pub(super) marks: Vec<u64>,
+    /// A listener's start that came before it at the broker, and has yet to come through the session.
+    pub(super) ahead_of: Option<u64>,
     pub(super) arrived: Instant,
 }
 
@@ -30,6 +32,7 @@ impl Waiting {
             packet_id,
             skipped: Vec::new(),
             marks: Vec::new(),
+            ahead_of: None,
             arrived,
         }
     }
@@ -37,7 +40,11 @@ impl Waiting {
     /// Returns the entries of a report that says that this message is done.
     pub(super) fn done(&self) -> impl Iterator<Item = Done> {
         let marks = self.marks.iter().map(|&mark| Done::Mark { mark });
-        std::iter::once(Done::Message(self.message.checksum())).chain(marks)
+        let done = match (self.ahead_of, self.message.checksum()) {
+            (Some(start), checksum) => Done::Ahead(start, checksum),
+            (None, checksum) => Done::Message(checksum),
+        };
+        std::iter::once(done).chain(marks)
     }
 
     /// The time that the message had left on arrival. Brokers count whole seconds, so zero stands for less than one.

@@ -13,7 +13,7 @@ use std::time::Duration;
 use mqtt::{Incoming, PACKET_OVERHEAD};
 use raft::Time;
 use replica::consumer::{Attempt, Done, Judgement, Plan, pause_after};
-use replica::{Step, Transaction};
+use replica::{MAX_LAG, Step, Transaction};
 use tokio::time::Instant;
 
 use super::call_watch::{CallWatch, Excuse};
@@ -262,6 +262,9 @@ impl Window {
             self.remove(expired).await?;
             losses.on_expired(expired);
             return Ok(None);
+        }
+        if now - self.waiting[0].arrived >= MAX_LAG.saturating_add(consumer.options.batch_wait) {
+            consumer.update(|it| it.is_caught_up = false);
         }
         self.show_attempt(consumer);
         let (mut count, mut is_careful) = (alike.min(consumer.limits().batch.limit()), false);

@@ -15,7 +15,12 @@ pub(crate) struct BrokerTraits {
     pub(crate) keeps_ids: OnceLock<bool>,
     /// Whether a message may come once for each filter that matches it. Only a test with MQTT 3.1.1 rules that out.
     pub(crate) sends_copies: OnceLock<bool>,
-    /// Locked while these are tested. Two tests at once would see each other's messages.
+    /// Whether each message that the broker drops leaves such a gap.
+    pub(crate) shows_drops: OnceLock<bool>,
+    drop_test: Mutex<()>,
+    /// A consumer of this node would get the messages of that test.
+    pub(crate) is_overheard: AtomicBool,
+    /// Locked while `keeps_ids` and `sends_copies` are tested. Two tests at once would see each other's messages.
     id_test: Mutex<()>,
     is_unfit: AtomicBool,
     /// Whether the broker has kept a message for an absent session. Locked while the tests run.
@@ -51,6 +56,21 @@ impl BrokerTraits {
         endpoint.traits.test_ids(&trial).await;
         endpoint.traits.test_copies(&trial).await;
         Some(())
+    }
+
+    /// Finds out whether the broker shows its drops, unless that is known. No other test may use the topic.
+    pub(crate) async fn test_drops(endpoint: Arc<Endpoint>, topic: String) -> Option<()> {
+        let traits = &endpoint.traits;
+        let _testing = traits.drop_test.try_lock().ok()?;
+        if traits.shows_drops.get().is_some() || traits.keeps_ids.get() == Some(&false) {
+            return None;
+        }
+        let trial = trial(&endpoint, topic).await?;
+        let shows_drops = match traits.is_overheard.load(Ordering::Relaxed) {
+            true => trial.is_mosquitto().await?,
+            false => trial.shows_drops().await?,
+        };
+        traits.shows_drops.set(shows_drops).ok()
     }
 
     async fn test_copies(&self, trial: &SessionTrial) {

@@ -207,6 +207,11 @@ impl Shared {
         lock(&self.changed).tags = Some(tags);
     }
 
+    #[cfg(feature = "consumers")]
+    pub(crate) fn keys(&self) -> KeyRing {
+        lock(&self.changed).ring.clone().unwrap_or_default()
+    }
+
     pub(crate) fn on_keys(&self, ring: KeyRing) {
         lock(&self.changed).ring = Some(ring);
     }

@@ -424,6 +424,7 @@ impl NodeBuilder {
         let (commands, command_queue) = mpsc::channel(COMMANDS);
         let (outcome, stopped) = watch::channel(None);
         shared.work().stall_timeout = self.stall_timeout;
+        shared.on_keys(begun.checked.ring.clone());
         if self.data_dir.is_none() {
             let dir = self.data_dir.insert(begun.checked.data_dir.clone());
             log.info(&format!("the data directory is {}", dir.display()));

@@ -3,6 +3,7 @@
 //! ```text
 //! cluster key ─┬─ HKDF(cluster id, sender, node key, incarnation) ─► frame key of one process
 //!              ├─ HKDF("presence")                                ─► tags of births and wills
+//!              ├─ HKDF("message", its unique id)                  ─► the buffers that a consumer's standbys send
 //!              └─ HKDF("direct")                                  ─► logins on direct paths
 //! ```
 //!
@@ -200,6 +201,30 @@ impl KeyRing {
         }
     }
 
+    /// Encrypts a message in place. No other message may ever have the same `id`.
+    #[doc(hidden)]
+    pub fn seal(&self, id: &[u8], message: &mut Vec<u8>) {
+        let cipher = message_key(self.sealing(), id).cipher();
+        let sealed = cipher.seal_in_place_append_tag(only_nonce(), aead::Aad::empty(), message);
+        sealed.expect("a message in memory is within ChaCha20's limit");
+    }
+
+    /// Decrypts the result of [`KeyRing::seal`] under any of the keys.
+    #[doc(hidden)]
+    pub fn open(&self, id: &[u8], sealed: &[u8]) -> Option<Vec<u8>> {
+        let open = |key| {
+            let (cipher, mut message) = (message_key(key, id).cipher(), sealed.to_vec());
+            let opened = cipher.open_in_place(only_nonce(), aead::Aad::empty(), &mut message);
+            let length = opened.ok()?.len();
+            message.truncate(length);
+            Some(message)
+        };
+        match self.keys.as_slice() {
+            [] => open(None),
+            keys => keys.iter().find_map(|key| open(Some(key))),
+        }
+    }
+
     /// The tag of a birth or a will, under the key that seals.
     #[doc(hidden)]
     pub fn tag(&self, message: &[u8]) -> String {
@@ -233,6 +258,15 @@ impl From<Option<ClusterKey>> for KeyRing {
 /// What births and wills are tagged with; all zero without a key.
 fn presence_key(key: Option<&ClusterKey>) -> [u8; 32] {
     key.map_or([0; 32], |key| key.presence)
+}
+
+fn message_key(key: Option<&ClusterKey>, id: &[u8]) -> FrameKey {
+    FrameKey(key.map_or([0; 32], |key| key.derive(&[b"message", id])))
+}
+
+/// The nonce for a key that encrypts a single message.
+fn only_nonce() -> aead::Nonce {
+    aead::Nonce::assume_unique_for_key([0; aead::NONCE_LEN])
 }
 
 fn login_key(key: Option<&ClusterKey>) -> hmac::Key {
@@ -412,6 +446,19 @@ mod tests {
         let text = ClusterKey::from_bytes([0x0a; KEY_BYTES]).to_text();
         let damaged = text.replacen("0a0a", "0a+a", 1);
         assert_eq!(ClusterKey::parse(&damaged).unwrap_err(), KeyError::Digits);
+    }
+
+    #[test]
+    fn a_sealed_message_opens_only_with_its_key_and_id() {
+        let [key, other] = [1, 2].map(|it| ClusterKey::from_bytes([it; KEY_BYTES]));
+        let mut sealed = b"21.5 degrees".to_vec();
+        KeyRing::of(key.clone()).seal(b"id", &mut sealed);
+        assert!(!sealed.starts_with(b"21.5"));
+        let rotating = KeyRing::of(other.clone()).also(key);
+        assert_eq!(rotating.open(b"id", &sealed).unwrap(), b"21.5 degrees");
+        assert_eq!(rotating.open(b"other id", &sealed), None);
+        assert_eq!(KeyRing::of(other).open(b"id", &sealed), None);
+        assert_eq!(KeyRing::insecure().open(b"id", &sealed), None);
     }
 
     /// With a key, nothing unsealed is taken; without one, nothing sealed.

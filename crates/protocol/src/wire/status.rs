@@ -185,6 +185,14 @@ pub struct ConsumerStatus {
     /// A kind of loss that the consumer would not notice, with the remedy. It does not change the verdict.
     #[n(11)]
     pub caveat: Option<String>,
+    /// The milliseconds for which it has listened without a gap, or `None` while it does not listen.
+    ///
+    /// An outage of the broker or a lost message is a gap. A failover to a node that has been listening is none.
+    #[n(12)]
+    pub listening_ms: Option<u64>,
+    /// Whether it has handled its backlog, and messages wait for less than a second, or for their batch.
+    #[cbor(n(13), with = "raft::codec::unless_default", has_nil)]
+    pub is_caught_up: bool,
 }
 
 /// The messages that have lately reached a node.

@@ -11,7 +11,7 @@ use raft::Time;
 use crate::announcer::Announcer;
 use crate::context::Context;
 use crate::trouble::Trouble;
-use crate::work::{ConsumerProgress, Step, WorkSummary};
+use crate::work::{ConsumerProgress, MAX_LAG, Step, WorkSummary};
 
 /// How often the leader looks for missing consumers. It logs those that it misses twice in a row.
 const SEARCH_INTERVAL: Duration = Duration::from_secs(5);
@@ -113,6 +113,11 @@ fn consumer(cx: &Context, work: &WorkSummary, name: &str) -> ConsumerStatus {
         .map(|at| cx.now.since(at).as_millis() as u64);
     (status.dead_letters, status.expired) = (progress.dead_letters, progress.expired);
     status.caveat = progress.caveat.map(str::to_owned);
+    if matches!(state, "running" | "waiting" | "stuck") {
+        status.listening_ms = Some(cx.now.since(progress.listening_since).as_millis() as u64);
+        let is_slow = matches!(progress.step, Step::Handling(at) if cx.now.since(at) >= MAX_LAG);
+        status.is_caught_up = progress.is_caught_up && state == "running" && !is_slow;
+    }
     let mut suffix = String::new();
     if let Some((since, cause)) = progress.wait.filter(|_| state == "waiting") {
         let cause =
@@ -166,7 +171,7 @@ fn judge_consumer(
         Some(_) if waited >= Some(LONG_WAIT) => (
             active,
             "has been waiting for over ten seconds, since its handler cannot take messages now",
-            "repair what the handler waits for. The broker keeps the messages until its queue is full",
+            "repair what the handler waits for. Messages are kept until the nodes' buffers and the broker's queue are full",
         ),
         Some((it, _)) if it.is_broker_unfit => (
             active,

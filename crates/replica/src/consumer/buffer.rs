@@ -12,9 +12,12 @@
 //! A buffer that may have missed a report would repeat old messages, so it is emptied. `docs/internals/consumers.md` has
 //! the whole design.
 
+mod exchange;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 
+pub use self::exchange::Contents;
 use super::signal::{Done, Report, ReportId, Signal};
 
 /// What a message costs beside its topic, payload and properties.
@@ -33,15 +36,23 @@ enum State {
     On,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Kind {
+    Fence,
+    Mark,
+    /// A mark before which this buffer lacks messages.
+    Start,
+}
+
 /// A node's unhandled messages of type `T`. A *position* counts messages and marks in the order of their arrival.
 #[derive(Debug)]
 pub struct Buffer<T> {
     /// The checksum, size and message at each position.
     messages: BTreeMap<u64, (u32, usize, T)>,
     by_checksum: BTreeSet<(u32, u64)>,
-    /// The number and position of each mark and fence, and whether it is a mark.
-    marks: VecDeque<(u64, u64, bool)>,
-    /// The positions of this node's starts that the leader has not passed.
+    /// The number, position and kind of each mark and fence.
+    marks: VecDeque<(u64, u64, Kind)>,
+    /// The positions of the starts that the leader has yet to pass in its session.
     starts: BTreeSet<u64>,
     end: u64,
     bytes: usize,
@@ -56,6 +67,8 @@ pub struct Buffer<T> {
     has_reconnected: bool,
     /// For the term of each recent leader, whether it is known to report. Release 0.6.0 does not.
     leaders: BTreeMap<u64, bool>,
+    /// The last mark before which the leader has left messages unreported, and how many.
+    missed: Option<(u64, u32)>,
 }
 
 impl<T> Buffer<T> {
@@ -75,6 +88,7 @@ impl<T> Buffer<T> {
             is_handling: false,
             has_reconnected: false,
             leaders: BTreeMap::new(),
+            missed: None,
         }
     }
 
@@ -91,6 +105,16 @@ impl<T> Buffer<T> {
     /// Whether it has every message that the leader has not reported.
     pub fn is_complete(&self) -> bool {
         self.is_on() && self.starts.is_empty()
+    }
+
+    /// Whether it has not listened all the time since the leader's last report. A new session does not change that.
+    pub fn lacks_messages(&self) -> bool {
+        !self.is_on() || self.marks.iter().any(|it| it.2 == Kind::Start)
+    }
+
+    /// Returns a mark that the leader has passed without having had all messages before it, and how many it has missed.
+    pub fn take_missed(&mut self) -> Option<(u64, u32)> {
+        self.missed.take()
     }
 
     /// Whether a handler may have seen the oldest messages.
@@ -147,18 +171,22 @@ impl<T> Buffer<T> {
             self.state = State::Off;
             return true;
         }
+        self.append(checksum, size, message);
+        false
+    }
+
+    fn append(&mut self, checksum: u32, size: usize, message: T) {
         self.bytes += size;
         self.messages.insert(self.end, (checksum, size, message));
         self.by_checksum.insert((checksum, self.end));
         self.end += 1;
-        false
     }
 
     /// Takes a message on the consumer's own topics.
     pub fn on_signal(&mut self, signal: &Signal) {
         match signal {
-            Signal::Mark(mark) | Signal::Start(mark) => self.push_mark(*mark, true),
-            Signal::Fence(fence) => self.push_mark(*fence, false),
+            Signal::Mark(mark) | Signal::Start(mark) => self.push_mark(*mark, Kind::Mark),
+            Signal::Fence(fence) => self.push_mark(*fence, Kind::Fence),
             Signal::Leads(term) => {
                 self.leaders.insert(*term, true);
                 if self.leaders.len() > MAX_LEADERS {
@@ -174,45 +202,59 @@ impl<T> Buffer<T> {
             Signal::Repeat(report) if self.last_report < Some(report.id) => {
                 self.on_report(report, true);
             }
-            Signal::Repeat(_) => {}
+            Signal::Request(request) => {
+                if self.last_report != Some(request.report) {
+                    // A node that has never had a report has only just connected, or lacks the earlier ones.
+                    self.has_reconnected |= self.last_report.is_none();
+                    self.follow(request.report, true);
+                }
+                self.push_mark(request.fence, Kind::Fence);
+            }
+            Signal::Repeat(_) | Signal::Starting(_) | Signal::Missed { .. } => {}
         }
     }
 
-    fn push_mark(&mut self, mark: u64, is_mark: bool) {
+    fn push_mark(&mut self, mark: u64, mut kind: Kind) {
         // Each filter that matches its topic may bring a copy.
         if self.marks.back().is_some_and(|(last, ..)| *last == mark) {
             return;
         }
         if self.state == State::Starting(mark) {
-            self.state = State::On;
+            (self.state, kind) = (State::On, Kind::Start);
             self.starts.insert(self.end);
         }
         if self.marks.len() >= MAX_MARKS {
-            self.marks.pop_front();
+            let oldest = self.marks.iter().position(|it| it.2 != Kind::Start);
+            self.marks.remove(oldest.unwrap_or(0));
         }
-        self.marks.push_back((mark, self.end, is_mark));
+        self.marks.push_back((mark, self.end, kind));
         self.end += 1;
     }
 
-    fn on_report(&mut self, report: &Report, is_repeat: bool) {
-        let Report { id, done, is_last } = report;
-        let last = self.last_report.replace(*id);
-        if last == Some(*id) {
-            return;
-        }
+    /// Notes the latest report, and forgets the messages that earlier ones may have named if one `is_missing`.
+    fn follow(&mut self, id: ReportId, is_missing: bool) {
+        self.last_report = Some(id);
         self.leaders.insert(id.term, true);
         let later = self.leaders.split_off(&id.term);
         let earlier = std::mem::replace(&mut self.leaders, later);
         let has_reconnected = std::mem::take(&mut self.has_reconnected);
         if earlier.values().any(|reports| !reports) {
             self.clear();
-        } else if last.is_some_and(|it| id.skips(it)) {
+        } else if is_missing {
             match self.starts.last().filter(|_| self.is_on()) {
                 Some(&start) if has_reconnected => self.remove_before(start),
                 None if has_reconnected && !self.is_on() => self.remove_before(self.end),
                 _ => self.clear(),
             }
         }
+    }
+
+    fn on_report(&mut self, report: &Report, is_repeat: bool) {
+        let (Report { id, done, is_last }, last) = (report, self.last_report);
+        if last == Some(*id) {
+            return;
+        }
+        self.follow(*id, last.is_some_and(|it| id.skips(it)));
         // A new connection's first report says nothing of the handler before it.
         if id.number > 0 {
             self.is_handling = !is_last;
@@ -222,13 +264,28 @@ impl<T> Buffer<T> {
         for entry in done {
             match *entry {
                 Done::Message(checksum) => self.remove_equal(checksum, may_be_old),
-                Done::Mark { mark } => {
-                    if let Some(position) = self.position(mark) {
-                        self.remove_before(position + 1);
+                Done::Ahead(start, checksum) => match self.position(start) {
+                    Some(start) => {
+                        let end = self.next_start(start + 1).unwrap_or(self.end);
+                        let found = self.find(checksum, start..end);
+                        found.inspect(|it| self.remove(*it));
                     }
-                }
+                    None => self.remove_equal(checksum, may_be_old),
+                },
+                Done::Mark { mark } => self.pass_mark(mark),
             }
         }
+    }
+
+    fn pass_mark(&mut self, mark: u64) {
+        let Some(position) = self.position(mark) else {
+            return;
+        };
+        let count = self.messages.range(..position).count();
+        if count > 0 && !self.lacks_messages() {
+            self.missed = Some((mark, count as u32));
+        }
+        self.remove_before(position + 1);
     }
 
     fn remove_equal(&mut self, checksum: u32, may_be_old: bool) {
@@ -274,7 +331,7 @@ impl<T> Buffer<T> {
             .marks
             .range(first..)
             .take_while(|it| it.1 < positions.end);
-        marks.filter(|(.., is_mark)| *is_mark).count()
+        marks.filter(|(.., kind)| *kind != Kind::Fence).count()
     }
 
     pub(super) fn next_start(&self, from: u64) -> Option<u64> {

@@ -68,7 +68,7 @@ impl<S> Merge<S> {
         };
         for entry in waiting {
             match entry {
-                Done::Message(checksum) => merge.take(buffer, checksum),
+                Done::Message(checksum) | Done::Ahead(_, checksum) => merge.take(buffer, checksum),
                 Done::Mark { mark } => {
                     if let Some(position) = buffer.position(mark) {
                         merge.cursor = merge.cursor.max(position + 1);

@@ -7,16 +7,18 @@ mod losses;
 mod merge;
 #[cfg(test)]
 mod model;
+mod pieces;
 mod receipts;
 mod signal;
 
 pub use attempts::{Attempt, Attempts, Plan, pause_after};
 pub use batch_size::BatchSize;
-pub use buffer::Buffer;
+pub use buffer::{Buffer, Contents};
 pub use losses::{LossCounter, Losses};
 pub use merge::{Merge, Merged};
+pub use pieces::{Answers, cut_into_pieces};
 pub use receipts::{Judgement, Receipt, Receipts};
-pub use signal::{Done, Report, Reporter, Signal};
+pub use signal::{Done, Report, Reporter, Request, Signal};
 
 /// How many packet ids there are. After the last comes 1.
 const IDS: u32 = u16::MAX as u32;

@@ -2,12 +2,12 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The most entries in one report, which keeps it below 1 kB.
+/// The most entries in one report, which usually keeps it below 1 kB.
 const MAX_DONE: usize = 64;
 
 /// The size of a report without entries, with its topic, and that of the longest entry.
 const REPORT_BYTES: usize = 400;
-const DONE_BYTES: usize = 30;
+const DONE_BYTES: usize = 34;
 
 /// A message on one of the consumer's own topics. The numbers of marks and fences are random.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -17,6 +17,8 @@ pub enum Signal {
     Mark(u64),
     /// A mark from which on a listener has every message.
     Start(u64),
+    /// The place of that start among the messages with QoS 0.
+    Starting(u64),
     /// A place among the messages with QoS 0, which can overtake a mark in the session.
     Fence(u64),
     /// The leader of this term is going to report what it handles.
@@ -29,6 +31,30 @@ pub enum Signal {
     Report(Report),
     /// A report that was committed, and may have been sent before.
     Repeat(Report),
+    /// A fence at which each standby sends its buffer to the leader.
+    Request(Request),
+    /// A listener has heard messages that the leader has passed without handling them.
+    Missed {
+        /// The mark before which they came.
+        mark: u64,
+        /// How many there are.
+        count: u32,
+        /// The checksum of the listener's filters.
+        filters: u32,
+    },
+}
+
+/// The leader's request for the buffers of the standbys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Request {
+    /// The number of the fence.
+    pub fence: u64,
+    /// The checksum of the leader's filters.
+    pub filters: u32,
+    /// The leader's last report.
+    pub(super) report: ReportId,
+    /// The number of the oldest messages, which the leader has, and the checksum of their checksums.
+    pub(super) known: (usize, u32),
 }
 
 impl Signal {
@@ -79,6 +105,8 @@ impl ReportId {
 pub enum Done {
     /// The checksum of a message that was handled or given up.
     Message(u32),
+    /// A start, and the checksum of a message with QoS 0 that has overtaken it in the session.
+    Ahead(u64, u32),
     /// The leader has finished all that came before this mark.
     Mark {
         /// The mark's number.
@@ -137,6 +165,15 @@ impl Reporter {
     pub fn on_sent(&mut self) {
         self.unsent.drain(..self.per_report.min(self.unsent.len()));
         self.next.number += 1;
+    }
+
+    /// Returns the id of the last report. One must have been sent.
+    pub(super) fn last_id(&self) -> ReportId {
+        let number = self.next.number - 1;
+        ReportId {
+            number,
+            ..self.next
+        }
     }
 
     /// Returns the reports that will be sent if these entries are added.

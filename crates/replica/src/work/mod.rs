@@ -14,7 +14,7 @@ use table::{Fitness, WorkTable};
 
 pub use availability::Availability;
 pub use overrun::{HANG_GRACE, Overrun, OverrunTimer, WorkState};
-pub use table::{ConsumerProgress, Step, WorkSummary};
+pub use table::{ConsumerProgress, MAX_LAG, Step, WorkSummary};
 
 /// How long a node stays behind the others after its work has failed. Each further failure doubles it.
 const FIRST_BACK_OFF: Duration = Duration::from_secs(10);

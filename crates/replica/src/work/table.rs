@@ -55,7 +55,14 @@ pub struct ConsumerProgress {
     pub is_broker_unfit: bool,
     /// A loss that the consumer would not notice, with the remedy.
     pub caveat: Option<&'static str>,
+    /// Since when it has had every message. This and the next field apply only while it is connected.
+    pub listening_since: Time,
+    /// It has handled its backlog, and no message has waited for [`MAX_LAG`] since it was last idle.
+    pub is_caught_up: bool,
 }
+
+/// A consumer whose messages wait for this long is behind.
+pub const MAX_LAG: Duration = Duration::from_secs(1);
 
 /// What a [`Replica`](crate::Replica) needs to know of its program's work.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -30,6 +30,10 @@ class ConsumerStatus:
     wait_cause: str | None = None
     #: A kind of loss that the consumer would not notice, with the remedy. It does not change the verdict.
     caveat: str | None = None
+    #: For how many seconds it has listened without a gap, or `None` while it does not listen.
+    listening: float | None = None
+    #: Whether it has handled its backlog, and messages wait for less than a second, or for their batch.
+    caught_up: bool = False
 
 
 @dataclass(frozen=True)
@@ -48,8 +52,9 @@ class Health:
 
 
 def _consumer_of(native: dict[str, Any]) -> ConsumerStatus:
-    times = {name: native[name] and native[name] / 1_000 for name in ("idle", "wait")}
-    renamed = {"dead_letters": native.pop("deadLetters"), "wait_cause": native.pop("waitCause")}
+    times = {name: native[name] and native[name] / 1_000 for name in ("idle", "wait", "listening")}
+    names = {"dead_letters": "deadLetters", "wait_cause": "waitCause", "caught_up": "caughtUp"}
+    renamed = {name: native.pop(old) for name, old in names.items()}
     return ConsumerStatus(**native | times | renamed)
 
 

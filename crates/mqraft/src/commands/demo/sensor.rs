@@ -1,9 +1,9 @@
-//! The demo's messages: a sensor publishes numbered readings, and the leader's consumer forwards them.
+//! The demo's messages: a sensor publishes numbered readings with QoS 0, and the leader's consumer forwards them.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use raft_over_mqtt::messaging::{Messaging, Subscription};
+use raft_over_mqtt::messaging::{Messaging, PublishOptions, Qos, Subscription};
 use raft_over_mqtt::{RaftNode, Result};
 use tokio::sync::watch;
 
@@ -47,7 +47,8 @@ async fn run(
             _ = pace.tick() => {
                 readings.send_modify(|it| it.sent += usize::from(!it.forwarded.is_empty()));
                 let number = readings.borrow().sent;
-                mqtt.publish(READINGS, number.to_string()).await?;
+                let options = PublishOptions::default().qos(Qos::AtMostOnce);
+                mqtt.publish_with(READINGS, number.to_string(), options).await?;
             }
         }
     }

@@ -286,6 +286,28 @@ async fn a_shared_filter_is_named_in_the_log_and_the_status() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_broker_that_may_hide_its_drops_is_named_in_the_log_and_the_status() {
+    type Change = fn(&mut BrokerQuirks);
+    let cases: [(&[&str], Change, bool); 4] = [
+        (&["in"], |_| (), false),
+        (&["in"], |it| it.numbers_on_sending = true, true),
+        // The test would reach this consumer, so only the broker's name counts.
+        (&["#"], |_| (), true),
+        (&["#"], |it| it.shows_version = true, false),
+    ];
+    for version in VERSIONS {
+        for (filters, quirks, has_caveat) in cases {
+            let (_cluster, node, _) = start(version, quirks).await;
+            count_on(&node, filters, ConsumeOptions::default()).await;
+            sleep(SOON).await;
+            let health = health_when(&node, |it| it.is_ok()).await;
+            assert_eq!(health.consumers[0].caveat.is_some(), has_caveat);
+            assert_eq!(has_warned(&node, "when it drops messages"), has_caveat);
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn properties_that_cannot_be_sent_are_reported() {
     for version in VERSIONS {
         let (_cluster, node, _) = start(version, |_| ()).await;

@@ -6,10 +6,11 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use raft_over_mqtt::RaftNode;
+use raft_over_mqtt::admin::Health;
 use raft_over_mqtt::config::Version;
 use raft_over_mqtt::messaging::{ConsumeOptions, Messaging, PublishOptions, Qos};
 use raft_over_mqtt::testing::{BrokerQuirks, TestCluster};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::common::consumers::{has_warned, health_when, until_total};
 use crate::common::{SOON, mqtt, until};
@@ -161,6 +162,77 @@ async fn waiting_messages_outlast_a_broker_that_returns_empty() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_leader_that_has_missed_messages_gets_them_from_the_standbys() {
+    for (version, qos) in VERSIONS.into_iter().zip(QUALITIES) {
+        for restarts in [false, true] {
+            let mut site = Site::start(&THREE, version, exactly()).await;
+            let leader = site.cluster.leader().await;
+            let next = THREE.into_iter().find(|it| *it != leader.name()).unwrap();
+            site.says_not_now.store(true, Relaxed);
+            site.send(50, qos).await;
+            site.cluster.link(next).reset();
+            site.cluster.link(next).stall();
+            site.send(60, qos).await;
+            site.cluster.link(next).resume();
+            if restarts {
+                site.cluster.kill(next);
+                site.boot(next).await;
+            }
+            site.send(300, qos).await;
+            leader.admin().transfer(Some(next)).await.unwrap();
+            site.says_not_now.store(false, Relaxed);
+            site.expect_all().await;
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn messages_that_the_broker_drops_without_a_gap_are_counted() {
+    let mut site = Site::start(&THREE, Version::V5, ConsumeOptions::default()).await;
+    site.says_not_now.store(true, Relaxed);
+    // These fill the session's window and its queue exactly, so the broker drops only those that follow.
+    site.send(256 + 30, Qos::AtLeastOnce).await;
+    site.send(7, Qos::AtMostOnce).await;
+    site.says_not_now.store(false, Relaxed);
+    sleep(3 * SETTLE).await;
+    site.send(1, Qos::AtMostOnce).await;
+    let leader = site.cluster.leader().await;
+    health_when(&leader, |it| it.consumers[0].lost == 7).await;
+    assert!(has_warned(&leader, "7 messages with QoS 0 were lost"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_status_shows_since_when_it_listens_and_whether_it_has_caught_up() {
+    for is_on in [true, false] {
+        let options = ConsumeOptions::default().standbys_listen(is_on);
+        let mut site = Site::start(&THREE, Version::V5, options).await;
+        let listened = async |site: &Site| {
+            let leader = site.cluster.leader().await;
+            let has_caught_up = |it: &Health| it.consumers.iter().any(|it| it.is_caught_up);
+            let health = health_when(&leader, has_caught_up).await;
+            Duration::from_millis(health.consumers[0].listening_ms.unwrap())
+        };
+        sleep(Duration::from_mins(1)).await;
+        let leader = site.cluster.leader().await;
+        site.says_not_now.store(true, Relaxed);
+        site.send(20, Qos::AtLeastOnce).await;
+        assert!(!leader.health().await.unwrap().consumers[0].is_caught_up);
+        site.says_not_now.store(false, Relaxed);
+        assert!(listened(&site).await > Duration::from_mins(1));
+
+        site.cluster.kill(leader.name());
+        site.send(20, Qos::AtLeastOnce).await;
+        assert_eq!(listened(&site).await > Duration::from_mins(1), is_on);
+
+        site.cluster.stop_broker().await;
+        sleep(SETTLE).await;
+        site.cluster.start_broker().await;
+        let returned = Instant::now();
+        assert!(listened(&site).await <= returned.elapsed());
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn an_idle_consumer_sends_nothing() {
     let mut site = Site::start(&THREE, Version::V5, ConsumeOptions::default()).await;
     site.send(5, Qos::AtMostOnce).await;
@@ -184,7 +256,12 @@ async fn only_the_leader_and_two_standbys_listen_unless_that_is_turned_off() {
         let topic = own.next().await.unwrap().topic + "-reports";
         site.device.publish(topic, r#""reset""#).await.unwrap();
         while let Ok(Some(message)) = timeout(SETTLE, own.next()).await {
-            starts.extend(message.text().contains("start").then_some(message.payload));
+            starts.extend(
+                message
+                    .text()
+                    .contains(r#""start""#)
+                    .then_some(message.payload),
+            );
         }
         assert_eq!(starts.len(), expected);
     }

@@ -271,3 +271,28 @@ fn a_full_buffer_keeps_its_messages_and_starts_again_once_it_has_room() {
     report(&mut buffer, &mut reporter, &kept(&[1]));
     assert!(buffer.needs_start());
 }
+
+#[test]
+fn a_message_that_has_overtaken_the_start_is_not_repeated() {
+    let (mut buffer, mut reporter) = (started(&[7, 7]), Reporter::new(1, 0, 1 << 20));
+    let done = [
+        Done::Message(7),
+        Done::Ahead(START, 7),
+        Done::Mark { mark: START },
+    ];
+    reporter.extend(done);
+    let signal = Signal::Report(reporter.next_report(false));
+    buffer.on_signal(&Signal::parse(&signal.encode()).unwrap());
+    assert_eq!(contents(&buffer), [7]);
+}
+
+#[test]
+fn a_listener_notices_the_messages_that_the_leader_has_passed() {
+    for (handled, missed) in [(&[1, 2, 3][..], None), (&[2], Some((END, 2)))] {
+        let (mut buffer, mut reporter) = following(usize::MAX);
+        hear(&mut buffer, &[&kept(&[1, 2, 3])[..], &ENDING].concat());
+        let done = [kept(handled), vec![Item::Mark(END)]].concat();
+        report(&mut buffer, &mut reporter, &done);
+        assert_eq!(buffer.take_missed(), missed);
+    }
+}
