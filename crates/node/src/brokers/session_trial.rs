@@ -155,13 +155,15 @@ impl SessionTrial {
             expiry_seconds: Some(1),
             ..Properties::default()
         };
-        // The first message fills the window, so the other two wait at the broker.
-        for properties in [Properties::default(), expiring, Properties::default()] {
-            self.publish_with(client, properties).await?;
-        }
+        // The first message fills the window, so the second waits at the broker.
+        self.publish(client).await?;
+        self.publish_with(client, expiring).await?;
         let first = client.message(|_| true).await?.packet_id?;
         sleep(EXPIRED).await;
         client.publisher.acknowledge(first);
+        // Mosquitto 2.0.11 would hold a third back until a fourth comes, if it waited behind the expired one.
+        client.publisher.settled().await.then_some(())?;
+        self.publish(client).await?;
         let next = client.message(|_| true).await?.packet_id?;
         Some(next == first.wrapping_add(2))
     }
