@@ -14,6 +14,9 @@ use crate::codec::Protocol;
 use crate::link::{Event, Link};
 use crate::queue::Weight;
 
+/// A broker that has sent more messages than this without their PUBACKs keeps to no window.
+const LARGEST_WINDOW: usize = 1 << 14;
+
 /// The settings of a persistent session. See [`Options::persistence`](crate::Options::persistence).
 #[derive(Clone, Copy, Debug)]
 pub struct Persistence {
@@ -76,6 +79,8 @@ pub(crate) struct Persistent {
     is_v5: bool,
     /// The packet ids of the messages that the caller has got, and whose PUBACKs have not been sent.
     unacknowledged: HashSet<u16>,
+    /// Their number. It can exceed that of the ids, which then come round again.
+    unacknowledged_count: usize,
     has_overflowed: bool,
     /// QoS 0 messages that did not fit.
     lost: u64,
@@ -108,12 +113,16 @@ impl Persistent {
         self.failed.is_some()
     }
 
-    /// Returns the pause after each read while messages are being discarded.
+    /// Returns the pause after each read while the broker floods the connection.
     ///
     /// Mosquitto 2.0.11 sends a whole backlog at once, and serves no other client until the socket is full. Reading
     /// slowly keeps it full, so that the cluster's heartbeats get through.
     pub(crate) fn read_pause(&self) -> Option<Duration> {
-        self.has_overflowed.then_some(Duration::from_millis(1))
+        (self.has_overflowed || self.is_flooded()).then_some(Duration::from_millis(1))
+    }
+
+    fn is_flooded(&self) -> bool {
+        self.unacknowledged_count > LARGEST_WINDOW
     }
 
     /// Returns the packets to acknowledge now, given that the broker has answered the first `answered` publishes.
@@ -124,6 +133,7 @@ impl Persistent {
         while let Some(ack) = link.acks.pop_if(|ack| ack.after <= accepted) {
             if let Some(packet_id) = ack.packet_id {
                 self.unacknowledged.remove(&packet_id);
+                self.unacknowledged_count = self.unacknowledged_count.saturating_sub(1);
                 link.sent_acks.fetch_add(1, Ordering::Relaxed);
                 due.push(packet_id);
             }
@@ -148,9 +158,10 @@ impl Persistent {
         };
         // NATS and EMQX send a message again on the same connection if its PUBACK takes long.
         let is_waiting = packet_id.is_some_and(|id| !self.unacknowledged.insert(id));
-        if is_waiting && may_be_repeat {
+        if is_waiting && may_be_repeat && !self.is_flooded() {
             return;
         }
+        self.unacknowledged_count += usize::from(packet_id.is_some());
         if !self.has_overflowed && link.offer(event).is_ok() {
             return;
         }

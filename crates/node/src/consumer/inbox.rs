@@ -241,7 +241,7 @@ impl<'a> Inbox<'a> {
             }
             Event::Overflowed => connection.has_overflowed = true,
             // The next connection fills them in.
-            Event::Dropped { .. } if connection.is_backed_up(self.consumer) => {
+            Event::Dropped { .. } if connection.is_heard(self.consumer) => {
                 connection.has_overflowed = true;
             }
             Event::Subscribed { filter } | Event::SubscribeRefused { filter, .. }

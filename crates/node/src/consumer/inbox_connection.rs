@@ -36,8 +36,8 @@ const PAUSE_COMMITS: u32 = 2;
 const CONNECT_LIMIT: Duration = Duration::from_secs(8);
 const CONNECT_COMMITS: u32 = 10;
 
-/// How many messages may wait. It is well below the number of packet ids, so that no two of them share one.
-const MAX_WAITING: usize = 1 << 14;
+/// How many messages may wait. Mosquitto 2.0.11 sends a whole backlog at once, and again to the next connection.
+const MAX_WAITING: usize = 1 << 17;
 
 /// For how many marks a listener can say that messages were missed.
 const MAX_CHECKED_MARKS: usize = 16;
@@ -249,6 +249,11 @@ impl Connection {
             losses,
         };
         Ok(self.catch_up.as_deref_mut().map(|it| (it, parts)))
+    }
+
+    /// Whether the listener hears the messages that arrive now, so that the next connection can fill them in.
+    pub(super) fn is_heard(&self, consumer: &Consumer) -> bool {
+        self.window.progress.is_some() && consumer.listener.state().buffer.is_on()
     }
 
     /// Whether the listener has every message that this connection has not handled.
