@@ -49,7 +49,7 @@ pub(crate) enum Exemption {
     StepOutlastsLease,
     /// A stalled link has delivered a message that its leader had written to the socket in time.
     SentInTime,
-    /// The broker did not keep a message, and the node that went on after it may not have heard it.
+    /// The broker did not keep a message, and no node that has heard it may have lasted until the leader went on.
     NotHeard,
 }
 

@@ -919,7 +919,7 @@ fn replicas_that_are_stopped_may_warn_only_of_their_missing_majority() {
 }
 
 #[test]
-fn a_message_with_qos_0_may_be_lost_only_if_the_next_leader_has_not_heard_it() {
+fn a_message_with_qos_0_may_be_lost_only_if_no_node_has_heard_it() {
     let options = Consumer {
         qos_0: true,
         ..Consumer::default()
@@ -935,6 +935,15 @@ fn a_message_with_qos_0_may_be_lost_only_if_the_next_leader_has_not_heard_it() {
     };
     assert!(lose(Fact::Down("b".into())).is_empty());
     assert_eq!(lose(Fact::Down("a".into())), ["exact.lost-although-heard"]);
+    let (node, failover) = ("c".to_owned(), None);
+    let with_standby = [
+        (0, Fact::Started { node, failover }),
+        (9_000, Fact::Down("b".into())),
+        begun.clone(),
+        ended.clone(),
+    ];
+    let found = consumer_with(options, &[1, 3], &with_standby);
+    assert_eq!(found, ["exact.lost-although-heard"]);
 }
 
 #[test]

@@ -100,8 +100,8 @@ impl Court<'_> {
         let drops_letters = consumer.ignores_letters && self.has_failing_handler(u64::MAX);
         for number in messages.missing() {
             let is_at_risk = at_risk.iter().any(|it| it.contains(&number));
-            let was_heard = self.may_drop(consumer)
-                && self.successor_has_heard(number, messages.published[&number]);
+            let was_heard =
+                self.may_drop(consumer) && self.was_heard(number, messages.published[&number]);
             let is_excused = is_at_risk || consumer.qos_0;
             if messages.expired.contains(&number) {
                 expired += 1;
@@ -113,8 +113,7 @@ impl Court<'_> {
             {
                 letters.push(number);
             } else if was_heard {
-                let detail =
-                    format!("message {number} was lost, although the next leader had heard it");
+                let detail = format!("message {number} was lost, although a node had heard it");
                 self.find(&["exact", "lost-although-heard"], detail);
             } else if is_at_risk {
                 self.exempt(Exemption::BrokerLostData);
@@ -204,8 +203,7 @@ impl Court<'_> {
         }
         if self.may_drop(consumer) {
             // The call may have ended before its commit.
-            let is_unheard =
-                |number, _| !self.successor_has_heard(number, messages.published[&number]);
+            let is_unheard = |number, _| !self.was_heard(number, messages.published[&number]);
             excuse(Exemption::NotHeard, &is_unheard);
         }
         if sum < certain.len() as u64 {
