@@ -70,6 +70,7 @@ async fn writer(port: u16, name: &str) -> raft_over_mqtt::Result<()> {
     let node = RaftNode::elect(format!("mqtt://127.0.0.1:{port}"), name)?
         .start()
         .await?;
+    log_three_voters(&node);
     let options = ConsumeOptions::default().batch(BATCH);
     node.consume_batches("bench", ["in"], options, async |batch, out| {
         let rows = commit(batch.iter().map(|it| &it.payload[..]).collect()).await;

@@ -102,18 +102,25 @@ fn forwarders(rounds: usize) -> bool {
     holds
 }
 
-/// Lets a forwarder work off a backlog. Returns the messages a second, and its peak memory in MiB.
+/// Lets a forwarder work off a backlog. Returns the messages a second, and the highest peak memory of a process in MiB.
+///
+/// A consumer has two standbys. The backlog builds up while all processes are stopped, so they get it beside the leader.
 fn drain(kind: &str, count: usize, round_trip: Duration) -> (f64, f64) {
     let plant = Plant::new(round_trip);
-    let process = plant.start(kind, "0");
+    let names = &["0", "1", "2"][..if kind.starts_with("plain") { 1 } else { 3 }];
+    let processes = Vec::from_iter(names.iter().map(|name| plant.start(kind, name)));
+    for process in processes.iter().filter(|_| names.len() > 1) {
+        process.expect_log("three voters");
+    }
     plant.leader();
     // rumqttc cannot resume the session of an earlier process.
-    process.signal(Signal::STOP);
+    processes.iter().for_each(|it| it.signal(Signal::STOP));
     plant.fill(count);
     let collector = plant.collector();
-    process.signal(Signal::CONT);
-    let rate = rate(collector, count, std::slice::from_ref(&process));
-    (rate, Usage::of(process.child.id()).peak_mib)
+    processes.iter().for_each(|it| it.signal(Signal::CONT));
+    let rate = rate(collector, count, &processes);
+    let peaks = processes.iter().map(|it| Usage::of(it.child.id()).peak_mib);
+    (rate, peaks.fold(0.0, f64::max))
 }
 
 /// Lets three nodes count a backlog of one message for each device. Returns the messages a second.
