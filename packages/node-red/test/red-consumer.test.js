@@ -55,6 +55,19 @@ test('two instances with the example of a consumer', async (t) => {
     assert.deepEqual([topic, String(correlationData)], ['out/reply', '7']);
   });
 
+  await t.test('warn of QoS 0 only on a metered link', async () => {
+    for (const metered of [false, true]) {
+      await a.deploy(flow('return msg', { metered }));
+      await send(`ready ${metered}`);
+      await arrives(`ready ${metered}`);
+      await send(`reading ${metered}`, { qos: 0 });
+      await arrives(`reading ${metered}`);
+      const warnings = () => a.logged(/arrived with QoS 0/).length;
+      if (metered) await until('it warns', warnings);
+      else assert.equal(warnings(), 0);
+    }
+  });
+
   await t.test('set aside what is caught or forgotten, and ignore a late copy', async () => {
     const func = `if (msg.payload === 'bad') throw new Error('no database');
       if (msg.payload === 'forgotten') return context.set('late', msg, 'memory');

@@ -51,13 +51,16 @@ describe('consumer options', { concurrency: true, timeout: 120_000 }, () => {
     await node.publish('in', '1');
     const status = async () => (await node.health()).consumers[0];
     await until('it waits', async () => calls.length > 2 && (await status()).state === 'waiting');
-    const { wait, waitCause, deadLetters, expired } = await status();
+    const { wait, waitCause, deadLetters, expired, caughtUp } = await status();
+    assert.equal(caughtUp, false);
     assert.deepEqual([typeof wait, waitCause, deadLetters, expired], ['number', 'no database: Error: port 5432', 0, 0]);
     assert.ok(calls[0] >= 500 && calls[2] > calls[0], `${calls}`);
     error = new TypeError('fetch failed', { cause: new AggregateError([new Error('v4'), new Error('v6')]) });
     const { cause } = JSON.parse(await nextText(letters));
     assert.equal(cause, 'TypeError: fetch failed: AggregateError: Error: v4; Error: v6');
     await until('it is counted', async () => (await status()).deadLetters === 1);
+    await until('it has caught up', async () => (await status()).caughtUp);
+    assert.ok((await status()).listening >= 500);
   });
 
   test('neither not now nor a batch that exceeds a limit ends a consumer without dead letters', async (t) => {

@@ -82,11 +82,12 @@ def test_not_now_uses_no_attempt_and_a_dead_letter_has_all_causes(own_broker, tm
             await node.publish("in", "1")
             status = await status_when(lambda it: len(calls) > 2 and it.state == "waiting")
             assert status.wait_cause == "no database: ConnectionRefusedError('port 5432')"
-            assert (status.dead_letters, status.expired) == (0, 0)
+            assert (status.dead_letters, status.expired, status.caught_up) == (0, 0, False)
             assert 0.5 <= calls[0][0].waited < calls[2][0].waited < 60
             is_down = False
             assert json.loads((await anext(letters)).payload)["cause"] == "ValueError('bad reading'): KeyError('unit')"
             await status_when(lambda it: it.dead_letters == 1 and it.wait is None)
+            assert 0.5 <= (await status_when(lambda it: it.caught_up)).listening < 60
         await consuming
 
     asyncio.run(asyncio.wait_for(main(), 60))

@@ -296,3 +296,51 @@ fn a_listener_notices_the_messages_that_the_leader_has_passed() {
         assert_eq!(buffer.take_missed(), missed);
     }
 }
+
+/// Returns any signal about a few marks, checksums and reports, as a broken peer might send it.
+fn signal() -> impl Strategy<Value = Signal> {
+    let id = (0..3_u64, prop_oneof![0..3_u64, Just(u64::MAX)]);
+    (0..11_usize, 0..4_u64, 0..3_u32, id).prop_map(|(kind, n, sum, (term, number))| {
+        let id = format!(r#"{{"term":{term},"connection":0,"number":{number}}}"#);
+        let report = format!(r#"{{"id":{id},"done":[{sum},[{n},{sum}],{{"mark":{n}}}]}}"#);
+        let text = match kind {
+            0 => r#""reset""#.to_owned(),
+            1 => r#""new_session""#.to_owned(),
+            2 | 3 => format!(r#"{{"report":{report}}}"#),
+            4 => format!(r#"{{"repeat":{report}}}"#),
+            5 => format!(
+                r#"{{"request":{{"fence":{n},"filters":0,"report":{id},"known":[{number},0]}}}}"#
+            ),
+            _ => {
+                let name = ["mark", "start", "starting", "fence", "leads"][kind - 6];
+                format!(r#"{{"{name}":{n}}}"#)
+            }
+        };
+        Signal::parse(text.as_bytes()).unwrap()
+    })
+}
+
+proptest! {
+    #[test]
+    fn no_sequence_of_signals_causes_a_panic_or_loses_a_message_of_the_session(
+        steps in prop::collection::vec((signal(), 0..6_u32), 0..30),
+        session in prop::collection::vec(10..13_u32, 0..5),
+    ) {
+        let mut buffer = Buffer::new(3_000);
+        for (signal, action) in steps {
+            match action {
+                3 => buffer.on_interrupted(),
+                4 | 5 if buffer.needs_start() => buffer.on_starting(u64::from(action) - 3),
+                value => drop(buffer.push(value, 0, value)),
+            }
+            buffer.on_signal(&signal);
+            if let Signal::Request(request) = signal {
+                let contents = buffer.contents(&request, |it| *it);
+                buffer.adopt(&request, contents, |it| (it, 0, it));
+            }
+        }
+        let mut got = merged(&buffer, false, &[&kept(&session)[..], &ENDING].concat());
+        got.retain(|it| *it >= 10);
+        prop_assert_eq!(got, session);
+    }
+}
