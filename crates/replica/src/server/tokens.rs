@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use protocol::state::store::Store;
 use protocol::state::tokens::MARGIN;
 use protocol::wire::Write;
 use raft::{Index, Raft, Term, Time};
@@ -33,7 +34,7 @@ impl Server {
         if !write.makes_claim() {
             return;
         }
-        if self.may_skip_revisions(cx) {
+        if !self.is_skip_under_way(cx) {
             self.skip_revisions(cx, told_revision);
         }
         let index = proposed_index(cx) + 1;
@@ -44,29 +45,30 @@ impl Server {
         self.tokens.unannounced = Some((first, index));
     }
 
-    /// A skip rewrites the token floor, so it must wait until the state has the newest floor in the log.
-    fn may_skip_revisions(&self, cx: &Context) -> bool {
+    fn is_skip_under_way(&self, cx: &Context) -> bool {
         let (term, index) = self.tokens.skipped;
-        let is_under_way = term == cx.term() && index > cx.store.applied();
-        cx.consensus.applied_term == cx.term() && !is_under_way
+        term == cx.term() && index > cx.store.applied()
     }
 
     fn skip_revisions(&mut self, cx: &mut Context, told_revision: u64) {
-        let (term, revision) = (cx.term(), cx.store.revision());
-        let is_due = self.tokens.clock_checked_in != term || told_revision > revision;
+        let term = cx.term();
+        let is_due = self.tokens.clock_checked_in != term || told_revision > cx.store.revision();
         if !is_due {
             return;
         }
         self.tokens.clock_checked_in = term;
-        let clock = cx.wall_clock();
-        let by_clock = clock.and_then(|clock| cx.store.token_at(clock));
+        // A skip rewrites the token floor, and a new leader may not have applied the newest one in its log.
+        let logged = (!cx.is_current()).then(|| logged_state(cx));
+        let store = logged.as_ref().unwrap_or(&cx.store);
+        let (revision, floor, clock) = (store.revision(), store.token_floor(), cx.wall_clock());
+        let by_clock = clock.and_then(|clock| store.token_at(clock));
         let target = match by_clock.map(|token| token.max(revision)) {
             Some(token) if token >= told_revision => token,
             _ if told_revision > revision => told_revision + MARGIN,
             _ => return,
         };
         let clock = by_clock.and(clock);
-        for write in Write::skip_revisions(target, cx.store.token_floor(), clock) {
+        for write in Write::skip_revisions(target, floor, clock) {
             cx.propose_own(write);
         }
         self.tokens.skipped = (term, proposed_index(cx));
@@ -88,6 +90,19 @@ impl Server {
         self.tokens.announce_at = cx.now + ANNOUNCE_GAP;
         Some(cx.store.revision())
     }
+}
+
+/// Returns a copy of the leader's state after all entries of its log.
+fn logged_state(cx: &Context) -> Store {
+    let mut store = cx.store.clone();
+    for entry in cx
+        .raft
+        .iter()
+        .flat_map(|it| it.entries(cx.store.applied() + 1))
+    {
+        store.apply(&entry);
+    }
+    store
 }
 
 /// The index that the newest proposal of this step is going to have.
