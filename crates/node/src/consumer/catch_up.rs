@@ -181,11 +181,12 @@ impl CatchUp {
         self.pass_on(parts, merged);
     }
 
-    /// Takes a message for the handler.
+    /// Takes a message for the handler. After a broker's restart all count as redelivered, so only the DUP flag tells a repeat.
     pub(super) async fn on_message(
         &mut self,
         parts: &mut Parts<'_, '_>,
         message: Waiting,
+        has_dup_flag: bool,
     ) -> Result<()> {
         let (consumer, checksum) = (parts.consumer, message.message.checksum());
         if message.packet_id.is_none() {
@@ -209,10 +210,9 @@ impl CatchUp {
             self.await_listener(consumer).await;
         }
         self.resend_at = consumer.echo_deadline();
-        let is_redelivered = message.message.redelivered;
         let merged = {
             let buffer = &consumer.listener.state().buffer;
-            (self.merge()).on_message(buffer, (checksum, message), is_redelivered)
+            (self.merge()).on_message(buffer, (checksum, message), has_dup_flag)
         };
         self.pass_on(parts, merged);
         Ok(())

@@ -165,6 +165,7 @@ impl Connection {
         losses: &mut LossWatch<'_>,
         message: Incoming,
     ) -> Result<()> {
+        let has_dup_flag = message.has_dup_flag;
         let Some(mut waiting) = self.window.admit(consumer, losses, message) else {
             return Ok(());
         };
@@ -173,7 +174,7 @@ impl Connection {
         if self.catch_up.is_some()
             && let Some((catch_up, mut parts)) = Box::pin(self.merging(consumer, losses)).await?
         {
-            return Box::pin(catch_up.on_message(&mut parts, waiting)).await;
+            return Box::pin(catch_up.on_message(&mut parts, waiting, has_dup_flag)).await;
         }
         self.window.append(waiting);
         Ok(())

@@ -142,8 +142,11 @@ impl Task {
         };
         let own = standbys.iter().find(|it| it.name.as_str() == node.name());
         let limit = status.leader.as_ref().map_or(CANDIDATES, |_| STANDBYS);
-        own.map(rank)
-            .is_none_or(|own| standbys.iter().filter(|it| rank(it) < own).count() < limit)
+        let is_next = |own| standbys.iter().filter(|it| rank(it) < own).count() < limit;
+        // The next leaders may have begun to listen later, so they may lack the messages that follow this node's start.
+        let buffer = &self.consumer.listener.state().buffer;
+        own.map(rank).is_none_or(is_next)
+            || buffer.is_on() && buffer.lacks_messages() && !buffer.is_empty()
     }
 
     /// Runs one connection. Returns `None` if it could not be opened.
