@@ -92,6 +92,8 @@ impl Court<'_> {
             }
             _ => ("start", longest_lease(self.plan)),
         };
+        // If no node has heard the readings with QoS 0, only the next one shows that the work has resumed.
+        let floor = floor + unseen * u64::from(self.plan.consumer().is_some_and(|it| it.qos_0));
         let (start, time, bound) = (gap.start, gap.end - gap.start, floor + allowance(self.plan));
         (time > bound).then(|| Delay {
             situation,

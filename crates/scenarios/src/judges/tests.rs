@@ -639,6 +639,14 @@ fn a_consumer_shows_the_end_of_its_lease_only_with_the_next_reading() {
 }
 
 #[test]
+fn a_consumer_of_qos_0_may_resume_with_the_next_reading() {
+    let mut plan = stored_plan("reading-with-qos-0-follows-the-reconnect");
+    assert!(!is_consumer_late(&plan, 6_040) && is_consumer_late(&plan, 6_041));
+    plan.work = Work::Consume(Consumer::default());
+    assert!(!is_consumer_late(&plan, 5_040) && is_consumer_late(&plan, 5_041));
+}
+
+#[test]
 fn a_consumer_waits_for_ephemeral_keys_from_the_end_of_its_lease() {
     let plan = stored_plan("wait-for-keys-follows-a-consumers-lease");
     assert!(!is_consumer_late(&plan, 72_940) && is_consumer_late(&plan, 72_941));
