@@ -19,6 +19,9 @@ const BACKLOG: usize = 20_000;
 const PAYLOAD: usize = 256;
 const SENDERS: usize = 20;
 
+/// The limits of a listener's buffer and of its connection's queue, together.
+const BUFFERS_MIB: f64 = 96.0;
+
 const NEARBY: Duration = Duration::ZERO;
 const DISTANT: Duration = Duration::from_millis(100);
 
@@ -40,7 +43,8 @@ pub(crate) fn run(rounds: usize, only: Option<&str>) -> ExitCode {
 fn counters(rounds: usize) -> bool {
     let (mut table, mut holds) = (Table::new(&["messages a second", "target"]), true);
     for (round_trip, target) in COUNTER_TARGETS {
-        let rate = median((0..rounds).map(|_| count(round_trip)).collect()).unwrap();
+        let rates = (0..rounds).map(|_| resume("counter", DEVICES, round_trip).0);
+        let rate = median(rates.collect()).unwrap();
         let name = format!(
             "exact counters for each device, at a round trip of {} ms",
             round_trip.as_millis()
@@ -91,13 +95,17 @@ fn forwarders(rounds: usize) -> bool {
         format!("{it:.2}")
     }) <= 1.2;
     for version in ["5", "3.1.1"] {
-        let runs = [10 * BACKLOG, BACKLOG].map(|count| drain(version, count, NEARBY));
+        let runs = [10 * BACKLOG, BACKLOG].map(|count| resume(version, count, NEARBY));
         let name = format!("messages a second with ten times the backlog, MQTT {version}");
         compare(&name, &[runs.map(|it| it.0)], per_second);
         let peaks = runs.map(|it| it.1);
         let name = format!("peak MiB with ten times the backlog, MQTT {version}");
         holds &= compare(&name, &[peaks], |it| format!("{it:.1}")) <= 1.2;
     }
+    let peaks = [10 * BACKLOG, BACKLOG].map(|count| drain("5", count, NEARBY).1);
+    let name = "peak MiB with ten times the backlog in the nodes' buffers";
+    compare(name, &[peaks], |it| format!("{it:.1}"));
+    holds &= peaks[0] - peaks[1] <= BUFFERS_MIB;
     table.print();
     holds
 }
@@ -118,22 +126,26 @@ fn drain(kind: &str, count: usize, round_trip: Duration) -> (f64, f64) {
     plant.fill(count);
     let collector = plant.collector();
     processes.iter().for_each(|it| it.signal(Signal::CONT));
-    let rate = rate(collector, count, &processes);
-    let peaks = processes.iter().map(|it| Usage::of(it.child.id()).peak_mib);
-    (rate, peaks.fold(0.0, f64::max))
+    (rate(collector, count, &processes), peak_mib(&processes))
 }
 
-/// Lets three nodes count a backlog of one message for each device. Returns the messages a second.
-fn count(round_trip: Duration) -> f64 {
+/// Like [`drain`], for a backlog that has built up at the broker while all three nodes were down.
+fn resume(kind: &str, count: usize, round_trip: Duration) -> (f64, f64) {
     let plant = Plant::new(round_trip);
-    let start = || ["0", "1", "2"].map(|name| plant.start("counter", name));
+    let start = || ["0", "1", "2"].map(|name| plant.start(kind, name));
     // These create the cluster and the session.
     let first = start();
     first.iter().for_each(|it| it.expect_log("three voters"));
     plant.leader();
     drop(first);
-    plant.fill(DEVICES);
-    rate(plant.collector(), DEVICES, &start())
+    plant.fill(count);
+    let (collector, processes) = (plant.collector(), start());
+    (rate(collector, count, &processes), peak_mib(&processes))
+}
+
+fn peak_mib(processes: &[Process]) -> f64 {
+    let peaks = processes.iter().map(|it| Usage::of(it.child.id()).peak_mib);
+    peaks.fold(0.0, f64::max)
 }
 
 /// Returns the messages a second from the first output until `count` messages are forwarded.
