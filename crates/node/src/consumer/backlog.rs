@@ -60,7 +60,9 @@ impl Backlog {
     pub(super) fn on_idle(&mut self, consumer: &Consumer) {
         self.has_passed |= self.messages < SMALLEST_WINDOW;
         if self.has_passed {
-            consumer.update(|it| it.is_caught_up = true);
+            // The node's own connection is the first to notice a broker that hangs.
+            let is_connected = consumer.node.shared().status.borrow().connected;
+            consumer.update(|it| it.is_caught_up = is_connected);
         }
     }
 }

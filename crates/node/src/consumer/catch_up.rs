@@ -166,6 +166,28 @@ impl CatchUp {
         self.heard_until = Some(published_at);
     }
 
+    /// The session has had no message so far. The leader that created it may have ended before it said so.
+    pub(super) fn on_new_session(&mut self) {
+        self.is_new_session = true;
+        self.merge.iter_mut().for_each(Merge::on_new_session);
+    }
+
+    /// Whether it is still open which of the buffer's messages a handler has seen.
+    pub(super) fn may_repeat(&self) -> bool {
+        self.merge.is_none() || self.repeats > 0
+    }
+
+    /// Publishes another mark to end the merge, if the session has got beyond the last one without it.
+    async fn replace_missed_end(&mut self, consumer: &Consumer, window: &mut Window) -> Result<()> {
+        let last = self.merge.as_ref().zip(self.ends.last());
+        match last
+            .is_some_and(|(merge, end)| merge.has_passed(&consumer.listener.state().buffer, end.1))
+        {
+            true => self.request_end(consumer, window).await,
+            false => Ok(()),
+        }
+    }
+
     fn merge(&mut self) -> &mut Merge<Waiting> {
         self.merge.as_mut().expect("`prepare` comes first")
     }
@@ -215,7 +237,7 @@ impl CatchUp {
             (self.merge()).on_message(buffer, (checksum, message), has_dup_flag)
         };
         self.pass_on(parts, merged);
-        Ok(())
+        self.replace_missed_end(consumer, parts.window).await
     }
 
     /// Takes a mark or a fence of the session. Returns true if that has ended the merge.
@@ -225,6 +247,10 @@ impl CatchUp {
             Signal::Mark(mark) | Signal::Start(mark) => mark,
             Signal::Fence(fence) if self.ends.iter().any(|(it, _)| *it == fence) => {
                 self.merge().on_fence(fence);
+                return false;
+            }
+            Signal::Starting(start) => {
+                self.merge().on_starting(start);
                 return false;
             }
             _ => return false,

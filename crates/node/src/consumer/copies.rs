@@ -101,7 +101,7 @@ impl Copies {
             return Kind::Copy;
         }
         let Some(id) = message.packet_id else {
-            return if ids.contains(&REPLACING) {
+            return if !ids.is_empty() && ids.iter().all(|it| *it == REPLACING) {
                 Kind::Copy
             } else {
                 Kind::Original

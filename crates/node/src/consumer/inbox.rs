@@ -122,7 +122,7 @@ impl<'a> Inbox<'a> {
                 self.losses
                     .on_message(&next.topic, next.packet_id, next.duplicate);
             }
-            connection.window.end_reports().await;
+            connection.end_reports().await;
             self.losses.on_merge_ended();
             self.losses
                 .report(|| connection.window.out.kv(), false)
@@ -164,7 +164,7 @@ impl<'a> Inbox<'a> {
                     event => event,
                 }
             } else if connection.has_overflowed && out.is_active() {
-                connection.window.end_reports().await;
+                connection.end_reports().await;
                 self.close().await;
                 continue;
             } else {
@@ -317,6 +317,9 @@ impl<'a> Inbox<'a> {
             kind == Kind::Copy,
             consumer.traits().keeps_ids.get() != Some(&false),
         );
+        if let Some(connection) = self.connection.as_mut().filter(|_| packet_id.is_some()) {
+            connection.on_packet(consumer, &message);
+        }
         if let Some(id) = packet_id.filter(|_| has_gaps) {
             let earlier = self.withheld.on_packet(&message, id, is_copy);
             self.losses.on_deliveries(earlier.deliveries);
@@ -344,7 +347,6 @@ impl<'a> Inbox<'a> {
         let Some(connection) = &mut self.connection else {
             return Ok(());
         };
-        connection.awaits_ack |= packet_id.is_some();
         let expired = connection.window.expire_receipt(consumer, packet_id).await;
         consumer.unless_interrupted(expired, out)?;
         if is_wanted {

@@ -138,6 +138,24 @@ impl Connection {
         catch_up.request_end(consumer, &mut self.window).await
     }
 
+    /// Notes a message with QoS 1, even one that is skipped.
+    pub(super) fn on_packet(&mut self, consumer: &Consumer, message: &Incoming) {
+        let is_first = !std::mem::replace(&mut self.awaits_ack, true);
+        if let Some(catch_up) = &mut self.catch_up
+            && is_first
+            && message.packet_id == Some(1)
+            && consumer.signal(message).is_none()
+        {
+            catch_up.on_new_session();
+        }
+    }
+
+    /// Sends the last report of this connection.
+    pub(super) async fn end_reports(&mut self) {
+        let may_repeat = self.catch_up.as_ref().is_some_and(|it| it.may_repeat());
+        self.window.end_reports(may_repeat).await;
+    }
+
     /// Fills in from the buffer what the broker has dropped before the message with this checksum.
     pub(super) async fn on_gap(
         &mut self,

@@ -131,7 +131,16 @@ impl Consumer {
             }
             access => access.is_some(),
         };
-        self.listener.wait_for(self.echo_deadline(), is_ready).await;
+        let deadline = self.echo_deadline();
+        self.listener.wait_for(deadline, is_ready).await;
+        // A merge needs the result of this test, which may still be running in a new process.
+        let may_merge = {
+            let state = self.listener.state();
+            state.is_subscribed && !(state.buffer.is_empty() && is_alone)
+        };
+        if may_merge {
+            let _ = timeout_at(deadline, self.traits().await_id_test()).await;
+        }
     }
 
     /// Returns the nodes that are online and could lead, except for this one of them.

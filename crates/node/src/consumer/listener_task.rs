@@ -29,6 +29,9 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const RECONNECT_PAUSE: Duration = Duration::from_millis(50);
 const REFUSED_PAUSE: Duration = Duration::from_mins(1);
 
+/// A broker that has hung for longer than the keep-alive drops the connection, and the messages for it.
+const KEEP_ALIVE: Duration = Duration::from_secs(30);
+
 /// How many connections in a row may end without a mark before that counts as a refusal.
 const MAX_FAILURES: u32 = 3;
 
@@ -160,6 +163,7 @@ impl Task {
             ..Persistence::new(Duration::ZERO, MAX_INCOMING)
         });
         options.max_packet = mqtt::MQTT_MAX_PACKET;
+        options.keep_alive = options.keep_alive.max(KEEP_ALIVE);
         (options.inbound_queue, options.inbound_bytes) = (usize::MAX, BUFFER_LIMIT / 2);
         let setup = SessionSetup::without_will(consumer.endpoint.client_id().ok()?, Vec::new());
         let (publisher, mut events) = mqtt::connect(options, move |_| setup.clone()).ok()?;

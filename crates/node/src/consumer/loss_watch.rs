@@ -228,7 +228,7 @@ impl<'a> LossWatch<'a> {
         if self.consumer.traits().shows_drops.get() == Some(&true) {
             self.add(count.into());
             self.consumer.warn(&format!(
-                "{count} messages with QoS 0 were lost: the broker dropped them because this node did not read them in time; \
+                "messages with QoS 0 were lost ({count} now): the broker dropped them because this node did not read them in time; \
                  publish with QoS 1, or raise Mosquitto's max_queued_messages"
             ));
         }

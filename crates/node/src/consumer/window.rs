@@ -161,13 +161,15 @@ impl Window {
     }
 
     /// Sends the last report of this connection. A successor repeats a few messages if that fails.
-    pub(super) async fn end_reports(&mut self) {
+    ///
+    /// With `may_repeat`, a handler may have seen messages that have not reached this window.
+    pub(super) async fn end_reports(&mut self, may_repeat: bool) {
         let has_seen_more = self
             .waiting
             .front()
             .is_some_and(|it| it.message.redelivered);
         let _ = match &mut self.progress {
-            Some(progress) if has_seen_more => progress.flush().await,
+            Some(progress) if has_seen_more || may_repeat => progress.flush().await,
             Some(progress) => progress.end().await,
             None => Ok(()),
         };

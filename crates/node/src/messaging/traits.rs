@@ -37,6 +37,13 @@ impl BrokerTraits {
         self.has_passed.try_lock().is_err() || self.id_test.try_lock().is_err()
     }
 
+    /// Waits for a running test of the packet ids.
+    pub(crate) async fn await_id_test(&self) {
+        if self.keeps_ids.get().is_none() {
+            drop(self.id_test.lock().await);
+        }
+    }
+
     /// Returns whether the broker numbers messages in sequence, and tests that if it is not known yet.
     pub(crate) async fn test_ids(&self, trial: &SessionTrial) -> Option<bool> {
         if let Some(keeps_ids) = self.keeps_ids.get() {

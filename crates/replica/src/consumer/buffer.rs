@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 
 pub use self::exchange::Contents;
-use super::signal::{Done, Report, ReportId, Signal};
+use super::signal::{Done, Report, ReportId, Signal, fence_before};
 
 /// What a message costs beside its topic, payload and properties.
 const OVERHEAD: usize = 320;
@@ -60,6 +60,8 @@ pub struct Buffer<T> {
     state: State,
     /// Reported checksums without a message before the next start. They lie beyond it if the session lacks that start.
     unmatched: Vec<u32>,
+    /// The checksums of the messages between this node's last [`Signal::Starting`] and its start.
+    before_start: Option<Vec<u32>>,
     last_report: Option<ReportId>,
     /// Whether a handler may have seen messages since the last report.
     is_handling: bool,
@@ -84,6 +86,7 @@ impl<T> Buffer<T> {
             limit,
             state: State::Off,
             unmatched: Vec::new(),
+            before_start: None,
             last_report: None,
             is_handling: false,
             has_reconnected: false,
@@ -139,7 +142,7 @@ impl<T> Buffer<T> {
 
     /// The node has published this start.
     pub fn on_starting(&mut self, mark: u64) {
-        self.state = State::Starting(mark);
+        (self.state, self.before_start) = (State::Starting(mark), None);
     }
 
     /// The subscription has ended, or has lost messages.
@@ -164,6 +167,11 @@ impl<T> Buffer<T> {
     /// Adds a message of this size. Returns true if it is the first that does not fit.
     pub fn push(&mut self, checksum: u32, size: usize, message: T) -> bool {
         let size = size + OVERHEAD;
+        if let (State::Starting(_), Some(sums)) = (self.state, &mut self.before_start)
+            && sums.len() < MAX_UNMATCHED
+        {
+            sums.push(checksum);
+        }
         if self.state != State::On {
             return false;
         }
@@ -210,7 +218,13 @@ impl<T> Buffer<T> {
                 }
                 self.push_mark(request.fence, Kind::Fence);
             }
-            Signal::Repeat(_) | Signal::Starting(_) | Signal::Missed { .. } => {}
+            Signal::Starting(start) => {
+                if self.state == State::Starting(*start) {
+                    self.before_start = Some(Vec::new());
+                }
+                self.push_mark(fence_before(*start), Kind::Fence);
+            }
+            Signal::Repeat(_) | Signal::Missed { .. } => {}
         }
     }
 
@@ -264,12 +278,8 @@ impl<T> Buffer<T> {
         for entry in done {
             match *entry {
                 Done::Message(checksum) => self.remove_equal(checksum, may_be_old),
-                Done::Ahead(start, checksum) => match self.position(start) {
-                    Some(start) => {
-                        let end = self.next_start(start + 1).unwrap_or(self.end);
-                        let found = self.find(checksum, start..end);
-                        found.inspect(|it| self.remove(*it));
-                    }
+                Done::Ahead(start, checksum) => match self.position(fence_before(start)) {
+                    Some(fence) => self.remove_equal_after(fence, checksum),
                     None => self.remove_equal(checksum, may_be_old),
                 },
                 Done::Mark { mark } => self.pass_mark(mark),
@@ -286,6 +296,8 @@ impl<T> Buffer<T> {
             self.missed = Some((mark, count as u32));
         }
         self.remove_before(position + 1);
+        self.before_start
+            .take_if(|_| self.state == State::On && self.starts.is_empty());
     }
 
     fn remove_equal(&mut self, checksum: u32, may_be_old: bool) {
@@ -296,6 +308,16 @@ impl<T> Buffer<T> {
                 self.unmatched.push(checksum);
             }
             None => {}
+        }
+    }
+
+    fn remove_equal_after(&mut self, fence: u64, checksum: u32) {
+        if let Some(sums) = &mut self.before_start
+            && let Some(index) = sums.iter().position(|it| *it == checksum)
+        {
+            sums.swap_remove(index);
+        } else if let Some(position) = self.find(checksum, fence..self.end) {
+            self.remove(position);
         }
     }
 

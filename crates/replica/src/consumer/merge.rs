@@ -8,9 +8,10 @@
 //! before the mark, shows which of them the buffer has too.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use super::buffer::Buffer;
-use super::signal::Done;
+use super::signal::{Done, fence_before};
 
 /// The next message for the handler.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -78,6 +79,11 @@ impl<S> Merge<S> {
             }
         }
         merge
+    }
+
+    /// The session has had no message or start so far.
+    pub fn on_new_session(&mut self) {
+        self.is_new_session = true;
     }
 
     /// Whether the buffer has all messages from the session's present place on.
@@ -154,15 +160,29 @@ impl<S> Merge<S> {
         self.fences.push((fence, self.held.len()));
     }
 
+    /// The session has delivered the [`Signal::Starting`](super::Signal::Starting) of this start.
+    pub fn on_starting(&mut self, start: u64) {
+        self.on_fence(fence_before(start));
+    }
+
+    /// Whether the session has got beyond this mark.
+    pub fn has_passed<B>(&self, buffer: &Buffer<B>, mark: u64) -> bool {
+        buffer.position(mark).is_some_and(|it| it < self.cursor)
+    }
+
     /// The session has delivered a mark that does not end the merge.
     pub fn on_mark<B: Clone>(&mut self, buffer: &Buffer<B>, mark: u64) -> Output<B, S> {
         let mut output = Vec::new();
         if let Some(position) = buffer.position(mark).filter(|it| *it >= self.cursor) {
             self.pass_starts(buffer, position, &mut output);
-            self.fill_in(buffer, position, &mut output);
             if buffer.next_start(position) == Some(position) {
+                // The buffer may lack the messages that were held before its start.
+                for held in self.take_held_before(fence_before(mark)) {
+                    self.release(buffer, held, self.last_start..position, true, &mut output);
+                }
                 self.last_start = position;
             }
+            self.fill_in(buffer, position, &mut output);
             (self.cursor, self.last_mark) = (position + 1, position);
             self.unmatched.clear();
         }
@@ -177,29 +197,52 @@ impl<S> Merge<S> {
         let end = end.unwrap_or_else(|| self.end_of_part(buffer));
         self.pass_starts(buffer, end, &mut output);
         let fence_position = buffer.position(fence).unwrap_or(end);
-        let before_fence = self.fences.iter().find(|(it, _)| *it == fence);
-        let before_fence = before_fence.map_or(self.held.len(), |(_, count)| *count);
-        for (index, (checksum, message)) in std::mem::take(&mut self.held).into_iter().enumerate() {
-            let from = match index < before_fence {
-                true => self.last_start,
-                false => fence_position,
-            };
-            if let Some(position) = self.find_filled(checksum, from) {
-                self.filled.remove(&(checksum, position));
-                continue;
-            }
-            match self.find(buffer, checksum, from).filter(|it| *it < end) {
-                Some(position) => {
-                    self.fill_in(buffer, position, &mut output);
-                    self.cursor = position + 1;
-                }
-                None if index >= before_fence => self.fill_in(buffer, end, &mut output),
-                None => {}
-            }
-            output.push(Merged::Session(message));
+        let earlier = match self.fences.iter().any(|(it, _)| *it == fence) {
+            true => self.take_held_before(fence),
+            false => std::mem::take(&mut self.held),
+        };
+        for held in earlier {
+            self.release(buffer, held, self.last_start..end, false, &mut output);
+        }
+        for held in std::mem::take(&mut self.held) {
+            self.release(buffer, held, fence_position..end, true, &mut output);
         }
         self.fill_in(buffer, end, &mut output);
         output
+    }
+
+    fn take_held_before(&mut self, fence: u64) -> Vec<(u32, S)> {
+        let found = self.fences.iter().find(|(it, _)| *it == fence);
+        let count = found.map_or(0, |(_, count)| *count);
+        for (_, held) in &mut self.fences {
+            *held = held.saturating_sub(count);
+        }
+        self.held.drain(..count).collect()
+    }
+
+    /// Passes on a held message, unless one of these positions has stood for it. If they lack it, it `is_later` than them.
+    fn release<B: Clone>(
+        &mut self,
+        buffer: &Buffer<B>,
+        (checksum, message): (u32, S),
+        positions: Range<u64>,
+        is_later: bool,
+        output: &mut Output<B, S>,
+    ) {
+        if let Some(position) = self.find_filled(checksum, positions.start) {
+            self.filled.remove(&(checksum, position));
+            return;
+        }
+        let found = self.find(buffer, checksum, positions.start);
+        match found.filter(|it| *it < positions.end) {
+            Some(position) => {
+                self.fill_in(buffer, position, output);
+                self.cursor = position + 1;
+            }
+            None if is_later => self.fill_in(buffer, positions.end, output),
+            None => {}
+        }
+        output.push(Merged::Session(message));
     }
 
     /// Passes the starts before `end`, which the session lacks. So its unmatched messages may have come after them.

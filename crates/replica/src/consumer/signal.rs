@@ -44,6 +44,11 @@ pub enum Signal {
     },
 }
 
+/// Returns the number of the fence that the [`Signal::Starting`] of this start stands for.
+pub(super) fn fence_before(start: u64) -> u64 {
+    !start
+}
+
 /// The leader's request for the buffers of the standbys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Request {

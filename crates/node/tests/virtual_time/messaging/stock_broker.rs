@@ -198,7 +198,7 @@ async fn messages_that_the_broker_drops_without_a_gap_are_counted() {
     site.send(1, Qos::AtMostOnce).await;
     let leader = site.cluster.leader().await;
     health_when(&leader, |it| it.consumers[0].lost == 7).await;
-    assert!(has_warned(&leader, "7 messages with QoS 0 were lost"));
+    assert!(has_warned(&leader, "with QoS 0 were lost (7 now)"));
 }
 
 #[tokio::test(start_paused = true)]

@@ -273,17 +273,20 @@ fn a_full_buffer_keeps_its_messages_and_starts_again_once_it_has_room() {
 }
 
 #[test]
-fn a_message_that_has_overtaken_the_start_is_not_repeated() {
-    let (mut buffer, mut reporter) = (started(&[7, 7]), Reporter::new(1, 0, 1 << 20));
-    let done = [
-        Done::Message(7),
-        Done::Ahead(START, 7),
-        Done::Mark { mark: START },
-    ];
-    reporter.extend(done);
-    let signal = Signal::Report(reporter.next_report(false));
-    buffer.on_signal(&Signal::parse(&signal.encode()).unwrap());
-    assert_eq!(contents(&buffer), [7]);
+fn a_message_that_has_overtaken_a_start_is_removed_once() {
+    for is_own_start in [false, true] {
+        let (mut buffer, mut reporter) = following(usize::MAX);
+        if is_own_start {
+            buffer.on_interrupted();
+            buffer.on_starting(9);
+        }
+        buffer.on_signal(&Signal::Starting(9));
+        hear(&mut buffer, &[&kept(&[7])[..], &[Item::Mark(9)]].concat());
+        hear(&mut buffer, &kept(&[7, 7]));
+        reporter.extend([Done::Ahead(9, 7), Done::Ahead(9, 7)]);
+        report(&mut buffer, &mut reporter, &[Item::Mark(9)]);
+        assert_eq!((contents(&buffer), buffer.take_missed()), (vec![7], None));
+    }
 }
 
 #[test]
