@@ -26,6 +26,8 @@ pub(super) fn shortfalls(plan: &Plan, history: &History, spans: &[Span]) -> Vec<
     let (mut disks, mut ended) = (Disks::default(), Vec::new());
     // The start of the current shortfall, and the lists of voters that have lost their majority in it.
     let (mut since, mut short) = (None, Vec::new());
+    // The lists of the last shortfall, while the machines that have returned have not reported theirs.
+    let mut returned: Vec<&[String]> = Vec::new();
     let mut last_loss = 0;
     // The time and the first message of the last call that has counted.
     let mut last_call = None;
@@ -34,7 +36,7 @@ pub(super) fn shortfalls(plan: &Plan, history: &History, spans: &[Span]) -> Vec<
         if let Fact::Down(_) | Fact::Disk { .. } | Fact::Removed(_) | Fact::Voters { .. } = fact {
             let span = spans.iter().rfind(|it| it.start <= at);
             let is_alone = span.is_some_and(|it| it.is_alone);
-            let views = disks.views.values().copied();
+            let views = disks.views.values().chain(&returned).copied();
             for voters in views.filter(|it| disks.lacks_majority(it, is_alone)) {
                 short.push(voters);
                 last_loss = at;
@@ -62,7 +64,10 @@ pub(super) fn shortfalls(plan: &Plan, history: &History, spans: &[Span]) -> Vec<
         };
         if is_over && let Some(start) = since.take() {
             ended.push(start..at);
-            short.clear();
+            returned = std::mem::take(&mut short);
+        }
+        if matches!(fact, Fact::Voters { .. }) || fact.proves_keys(plan) {
+            returned.clear();
         }
     }
     ended.extend(since.map(|start| start..u64::MAX));
@@ -97,6 +102,32 @@ impl<'a> Disks<'a> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_machine_that_loses_its_disk_as_it_returns_begins_a_new_shortfall() {
+        let plan =
+            r#"{"seed":0,"round_trips":[2],"work":{"consume":{"count":"total"}},"steps":[]}"#;
+        let plan = serde_json::from_str(plan).unwrap();
+        for (data, count) in [(Data::Empty, 2), (Data::Kept, 1)] {
+            let (node, failover) = (String::from("a"), None);
+            let facts = [
+                Fact::Voters {
+                    node: node.clone(),
+                    voters: vec![node.clone()],
+                },
+                Fact::Down(node.clone()),
+                Fact::Removed(node.clone()),
+                Fact::Started {
+                    node: node.clone(),
+                    failover,
+                },
+                Fact::Down(node.clone()),
+                Fact::Disk { node, data },
+            ];
+            let history = History((1..).zip(facts).collect());
+            assert_eq!(shortfalls(&plan, &history, &[]).len(), count);
+        }
+    }
 
     #[test]
     fn a_count_ends_a_shortfall_once_it_is_committed() {
