@@ -123,6 +123,7 @@ impl<'a> Inbox<'a> {
                     .on_message(&next.topic, next.packet_id, next.duplicate);
             }
             connection.end_reports().await;
+            Box::pin(connection.offer_buffer(self.consumer)).await;
             self.losses.on_merge_ended();
             self.losses
                 .report(|| connection.window.out.kv(), false)

@@ -17,7 +17,7 @@ use super::idle_check::IdleCheck;
 use super::listener::MARKS;
 use super::loss_watch::LossWatch;
 use super::window::Window;
-use super::{ConsumeOptions, MAX_INCOMING};
+use super::{ConsumeOptions, MAX_INCOMING, standby_buffers};
 use crate::error::{Error, Result};
 use crate::messaging::message::call_error;
 use crate::messaging::{BUFFER_BYTES, LastWill, PublishOptions};
@@ -154,6 +154,18 @@ impl Connection {
     pub(super) async fn end_reports(&mut self) {
         let may_repeat = self.catch_up.as_ref().is_some_and(|it| it.may_repeat());
         self.window.end_reports(may_repeat).await;
+    }
+
+    /// Passes on the messages that the next leader may lack. Call this after [`end_reports`](Self::end_reports).
+    pub(super) async fn offer_buffer(&self, consumer: &Consumer) {
+        if let Some(progress) = &self.window.progress {
+            let offering = standby_buffers::offer(consumer, progress, self.window.out.publisher());
+            tokio::select! {
+                biased;
+                () = self.leadership.lost() => {}
+                _ = timeout(FINISH_TIMEOUT, offering) => {}
+            }
+        }
     }
 
     /// Fills in from the buffer what the broker has dropped before the message with this checksum.

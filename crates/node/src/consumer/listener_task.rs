@@ -9,11 +9,12 @@ use replica::consumer::Signal;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
+use super::MAX_INCOMING;
 use super::consume::Consumer;
 use super::copies::{Copies, Kind};
 use super::inbox_connection::until_connected;
 use super::listener::{BUFFER_LIMIT, MARKS, REPORTS, STANDBYS, measure};
-use super::{MAX_INCOMING, standby_buffers};
+use super::standby_buffers::{self, Offered};
 use crate::boxed::boxed;
 use crate::brokers::setup::random;
 use crate::clock;
@@ -51,6 +52,7 @@ impl Consumer {
             leader: None,
             checked_at: Instant::now(),
             answering: None,
+            offered: None,
         };
         AbortOnDrop(rt::spawn(boxed(async move { task.run().await })))
     }
@@ -63,6 +65,7 @@ struct Task {
     checked_at: Instant,
     /// The task that sends this node's buffer to the leader.
     answering: Option<AbortOnDrop>,
+    offered: Option<Offered>,
 }
 
 /// How a connection has ended.
@@ -85,7 +88,7 @@ impl Task {
                 continue;
             }
             let end = self.listen().await.unwrap_or(End::Failed);
-            self.answering = None;
+            (self.answering, self.offered) = (None, None);
             listener.on_interrupted();
             failures = if end == End::Failed { failures + 1 } else { 0 };
             if failures < MAX_FAILURES {
@@ -254,6 +257,9 @@ impl Task {
         if let Some(signal) = consumer.signal(&message) {
             self.on_signal(&signal, publisher);
         } else if message.topic.strip_prefix(&consumer.topic_stem) == Some(REPORTS) {
+            if let Some(offered) = &mut self.offered {
+                offered.on_piece(consumer, &message.payload);
+            }
             (consumer.listener).update(|it| {
                 it.answers
                     .iter_mut()
@@ -290,6 +296,9 @@ impl Task {
         let own_request = listener.state().answers.as_ref().map(|it| it.fence());
         match *signal {
             Signal::Start(_) => self.announce_lead(publisher),
+            Signal::Offer(request) => self.offered = Offered::accept(consumer, request),
+            // The rest of an offer would come too late.
+            Signal::Report(_) => self.offered = None,
             Signal::Request(request) if own_request != Some(request.fence) => {
                 let sending = standby_buffers::answer(consumer, publisher, request);
                 let task = rt::spawn(boxed(async { sending.await.unwrap_or_default() }));

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use mqtt::Qos;
-use replica::consumer::{Done, Report, Reporter, Request, Signal};
+use replica::consumer::{Done, Report, Reporter, Signal};
 use tokio::time::Instant;
 
 use super::Output;
@@ -140,12 +140,8 @@ impl Progress {
         &self.reporter
     }
 
-    /// Asks the standbys for their buffers.
-    pub(super) async fn request(&self, request: Request) -> Result<()> {
-        self.publish(&Signal::Request(request)).await
-    }
-
-    async fn publish(&self, signal: &Signal) -> Result<()> {
+    /// Publishes a signal for the listeners.
+    pub(super) async fn publish(&self, signal: &Signal) -> Result<()> {
         self.publish_on(&self.reports_topic, signal).await
     }
 

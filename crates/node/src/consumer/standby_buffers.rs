@@ -1,7 +1,8 @@
-//! Brings the messages that only a standby has heard to the leader.
+//! Moves messages between the buffers of the leader and the standbys.
 //!
-//! The leader publishes a request, and each standby answers with its buffer. The cluster key seals the answer, since the
-//! broker's access list does not apply to the messages in it. `crates/replica/src/consumer/buffer/exchange.rs` has the rules.
+//! A leader that lacks some publishes a request, which each standby answers. One that hands over offers its own buffer,
+//! since it may be about to exit. The cluster key seals the messages, because the broker's access list does not apply to
+//! them. `crates/replica/src/consumer/buffer/exchange.rs` has the rules.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use minicbor::{Decode, Encode};
 use mqtt::{Incoming, Properties, PublishError, Publisher, Qos};
-use replica::consumer::{Answers, Contents, Request, cut_into_pieces};
+use replica::consumer::{Answers, Contents, Request, Signal, cut_into_pieces};
 use tokio::time::Instant;
 
 use super::consume::Consumer;
@@ -21,6 +22,9 @@ use crate::error::Result;
 /// How long a standby may take to begin its answer, beyond this many commit times.
 const ANSWER_TIMEOUT: Duration = Duration::from_millis(300);
 const ANSWER_COMMITS: u32 = 2;
+
+/// A buffer exceeds its limit by what it has adopted.
+const MAX_ANSWER: usize = 2 * BUFFER_LIMIT;
 
 /// A message in an answer.
 #[derive(Encode, Decode)]
@@ -91,7 +95,7 @@ fn seal_id(request: &Request, sender: u64) -> Vec<u8> {
     [request.fence.to_be_bytes(), sender.to_be_bytes()].concat()
 }
 
-/// Copies the buffer at once, and returns the future that sends it. A standby with other filters sends no contents.
+/// Copies the buffer at once, and returns the future that sends it. A node with other filters sends no contents.
 pub(super) fn answer(
     consumer: &Arc<Consumer>,
     publisher: &Publisher,
@@ -100,21 +104,97 @@ pub(super) fn answer(
     let (consumer, publisher) = (Arc::clone(consumer), publisher.clone());
     let contents = (request.filters == consumer.filters_checksum())
         .then(|| (consumer.listener.state().buffer).contents(&request, Sent::new));
-    async move {
-        let sender = u64::from_be_bytes(random().ok()?);
-        let mut bytes = minicbor::to_vec(contents).ok()?;
-        let keys = consumer.node.shared().keys();
-        keys.seal(&seal_id(&request, sender), &mut bytes);
-        let topic = consumer.topic(REPORTS);
-        for piece in cut_into_pieces(&bytes, (request.fence, sender), publisher.max_packet()) {
-            let piece = Bytes::from(piece);
-            while let Err(error) = publisher.publish(&*topic, piece.clone(), Qos::AtMostOnce, false)
-            {
-                matches!(error, PublishError::Full).then_some(())?;
-                publisher.room().await;
-            }
+    async move { send(&consumer, &publisher, &request, contents).await }
+}
+
+async fn send(
+    consumer: &Consumer,
+    publisher: &Publisher,
+    request: &Request,
+    contents: Option<Contents<Sent>>,
+) -> Option<()> {
+    let sender = u64::from_be_bytes(random().ok()?);
+    let mut bytes = minicbor::to_vec(contents).ok()?;
+    let keys = consumer.node.shared().keys();
+    keys.seal(&seal_id(request, sender), &mut bytes);
+    let topic = consumer.topic(REPORTS);
+    for piece in cut_into_pieces(&bytes, (request.fence, sender), publisher.max_packet()) {
+        let piece = Bytes::from(piece);
+        while let Err(error) = publisher.publish(&*topic, piece.clone(), Qos::AtMostOnce, false) {
+            matches!(error, PublishError::Full).then_some(())?;
+            publisher.room().await;
         }
-        Some(())
+    }
+    Some(())
+}
+
+/// Adds the messages of an answer to this node's buffer. Returns false if the cluster key does not open it.
+fn adopt(
+    consumer: &Consumer,
+    (request, requested_at): (&Request, Instant),
+    (sender, sealed): (u64, Vec<u8>),
+) -> bool {
+    let keys = consumer.node.shared().keys();
+    let Some(bytes) = keys.open(&seal_id(request, sender), &sealed) else {
+        return false;
+    };
+    if let Ok(Some(contents)) = minicbor::decode::<Option<Contents<Sent>>>(&bytes) {
+        (consumer.listener.state().buffer).adopt(request, contents, |it| {
+            let message = it.into_incoming(requested_at);
+            let (checksum, size) = measure(&message);
+            (checksum, size, message)
+        });
+    }
+    true
+}
+
+/// Sends the buffer of a leader that has sent its last report, if a standby lacks some of its messages.
+pub(super) async fn offer(
+    consumer: &Consumer,
+    progress: &Progress,
+    publisher: &Publisher,
+) -> Option<()> {
+    let (listener, fence) = (&consumer.listener, u64::from_be_bytes(random().ok()?));
+    let filters = consumer.filters_checksum();
+    let request = (listener.state().buffer).offer(progress.reporter(), fence, filters)?;
+    progress.publish(&Signal::Offer(request)).await.ok()?;
+    hears(consumer, fence).await.then_some(())?;
+    let contents = listener.state().buffer.contents(&request, Sent::new);
+    send(consumer, publisher, &request, Some(contents)).await
+}
+
+/// Waits for the listener to hear a fence, and returns whether it has.
+async fn hears(consumer: &Consumer, fence: u64) -> bool {
+    let listener = &consumer.listener;
+    let is_over = |it: &State| it.buffer.has_heard(fence) || !it.is_subscribed;
+    listener.wait_for(consumer.echo_deadline(), is_over).await;
+    listener.state().buffer.has_heard(fence)
+}
+
+/// The buffer that a leader has offered, while its pieces arrive.
+pub(super) struct Offered {
+    request: Request,
+    offered_at: Instant,
+    pieces: Answers,
+}
+
+impl Offered {
+    /// Returns `None` if this node has no use for the offer.
+    pub(super) fn accept(consumer: &Consumer, request: Request) -> Option<Offered> {
+        let is_useful = request.filters == consumer.filters_checksum()
+            && consumer.listener.state().buffer.lacks_messages();
+        is_useful.then(|| Offered {
+            request,
+            offered_at: Instant::now(),
+            pieces: Answers::new(request.fence, MAX_ANSWER),
+        })
+    }
+
+    pub(super) fn on_piece(&mut self, consumer: &Consumer, payload: &[u8]) {
+        self.pieces.push(payload);
+        if let Some(answer) = self.pieces.pop() {
+            adopt(consumer, (&self.request, self.offered_at), answer);
+        }
     }
 }
 
@@ -134,33 +214,20 @@ pub(super) async fn fetch(consumer: &Consumer, progress: &Progress) -> Result<bo
     let _collecting = Collecting(consumer);
     let request = {
         let state = &mut *listener.state();
-        state.answers = Some(Answers::new(fence, 2 * BUFFER_LIMIT));
+        state.answers = Some(Answers::new(fence, MAX_ANSWER));
         (state.buffer).request(progress.reporter(), fence, consumer.filters_checksum())
     };
-    progress.request(request).await?;
-    let is_over = |it: &State| it.buffer.has_heard(fence) || !it.is_subscribed;
-    listener.wait_for(consumer.echo_deadline(), is_over).await;
-    if !listener.state().buffer.has_heard(fence) {
+    progress.publish(&Signal::Request(request)).await?;
+    if !hears(consumer, fence).await {
         return Ok(false);
     }
     let patience = ANSWER_TIMEOUT + ANSWER_COMMITS * consumer.node.kv().commit_time();
     let mut expected = consumer.count_standbys();
     while expected > 0 && listener.state().buffer.lacks_messages() {
-        let Some((sender, sealed)) = next_answer(consumer, requested_at + patience).await else {
+        let Some(answer) = next_answer(consumer, requested_at + patience).await else {
             break;
         };
-        let keys = consumer.node.shared().keys();
-        let Some(bytes) = keys.open(&seal_id(&request, sender), &sealed) else {
-            continue;
-        };
-        expected -= 1;
-        if let Ok(Some(contents)) = minicbor::decode::<Option<Contents<Sent>>>(&bytes) {
-            listener.state().buffer.adopt(&request, contents, |it| {
-                let message = it.into_incoming(requested_at);
-                let (checksum, size) = measure(&message);
-                (checksum, size, message)
-            });
-        }
+        expected -= usize::from(adopt(consumer, (&request, requested_at), answer));
     }
     Ok(true)
 }

@@ -62,6 +62,8 @@ pub struct Buffer<T> {
     unmatched: Vec<u32>,
     /// The checksums of the messages between this node's last [`Signal::Starting`] and its start.
     before_start: Option<Vec<u32>>,
+    /// The latest start of another listener.
+    other_start: Option<u64>,
     last_report: Option<ReportId>,
     /// Whether a handler may have seen messages since the last report.
     is_handling: bool,
@@ -87,6 +89,7 @@ impl<T> Buffer<T> {
             state: State::Off,
             unmatched: Vec::new(),
             before_start: None,
+            other_start: None,
             last_report: None,
             is_handling: false,
             has_reconnected: false,
@@ -193,7 +196,13 @@ impl<T> Buffer<T> {
     /// Takes a message on the consumer's own topics.
     pub fn on_signal(&mut self, signal: &Signal) {
         match signal {
-            Signal::Mark(mark) | Signal::Start(mark) => self.push_mark(*mark, Kind::Mark),
+            Signal::Mark(mark) => self.push_mark(*mark, Kind::Mark),
+            Signal::Start(start) => {
+                if self.state != State::Starting(*start) {
+                    self.other_start = Some(*start);
+                }
+                self.push_mark(*start, Kind::Mark);
+            }
             Signal::Fence(fence) => self.push_mark(*fence, Kind::Fence),
             Signal::Leads(term) => {
                 self.leaders.insert(*term, true);
@@ -210,7 +219,7 @@ impl<T> Buffer<T> {
             Signal::Repeat(report) if self.last_report < Some(report.id) => {
                 self.on_report(report, true);
             }
-            Signal::Request(request) => {
+            Signal::Request(request) | Signal::Offer(request) => {
                 if self.last_report != Some(request.report) {
                     // A node that has never had a report has only just connected, or lacks the earlier ones.
                     self.has_reconnected |= self.last_report.is_none();

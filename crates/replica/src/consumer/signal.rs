@@ -33,6 +33,8 @@ pub enum Signal {
     Repeat(Report),
     /// A fence at which each standby sends its buffer to the leader.
     Request(Request),
+    /// A fence at which a leader that is handing over sends its buffer to the standbys.
+    Offer(Request),
     /// A listener has heard messages that the leader has passed without handling them.
     Missed {
         /// The mark before which they came.
@@ -49,7 +51,7 @@ pub(super) fn fence_before(start: u64) -> u64 {
     !start
 }
 
-/// The leader's request for the buffers of the standbys.
+/// The place at which the leader and the standbys exchange their buffers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Request {
     /// The number of the fence.

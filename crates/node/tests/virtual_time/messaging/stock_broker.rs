@@ -187,6 +187,23 @@ async fn a_leader_that_has_missed_messages_gets_them_from_the_standbys() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn waiting_messages_outlast_a_rollout() {
+    for (version, qos) in VERSIONS.into_iter().zip(QUALITIES) {
+        let mut site = Site::start(&["a", "b"], version, exactly()).await;
+        site.says_not_now.store(true, Relaxed);
+        for name in ["b", "a", "b"] {
+            site.send(400, qos).await;
+            site.cluster.node(name).shutdown().await.unwrap();
+            site.cluster.kill(name);
+            site.boot(name).await;
+            sleep(SETTLE).await;
+        }
+        site.says_not_now.store(false, Relaxed);
+        site.expect_all().await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn messages_that_the_broker_drops_without_a_gap_are_counted() {
     let mut site = Site::start(&THREE, Version::V5, ConsumeOptions::default()).await;
     site.says_not_now.store(true, Relaxed);

@@ -1,4 +1,4 @@
-//! Fills the holes in the leader's buffer with the messages of a standby.
+//! Fills the holes in one buffer with the messages of another.
 //!
 //! A buffer consists of unbroken *parts*. The first begins at the leader's last report, and each further one at a start.
 //! All listeners hear all starts, so two parts overlap if one contains the start of the other.
@@ -13,7 +13,7 @@ use minicbor::{Decode, Encode};
 use super::{Buffer, Kind, OVERHEAD};
 use crate::consumer::{Reporter, Request};
 
-/// A standby's buffer up to a [`Request`].
+/// A node's buffer up to a [`Request`].
 #[derive(Clone, Debug, Encode, Decode)]
 pub struct Contents<T> {
     #[n(0)]
@@ -135,6 +135,17 @@ impl<T: Clone> Buffer<T> {
         }
     }
 
+    /// Returns the offer that a leader should publish after its last report, if another listener has started later than
+    /// some of its messages.
+    pub fn offer(&self, reporter: &Reporter, fence: u64, filters: u32) -> Option<Request> {
+        let start = self.position(self.other_start?)?;
+        self.messages.range(..start).next()?;
+        Some(Request {
+            known: self.sum_of_oldest(0),
+            ..self.request(reporter, fence, filters)
+        })
+    }
+
     /// Returns the answer to a request that has just arrived. `convert` prepares a message for sending.
     pub fn contents<U>(&self, request: &Request, convert: impl Fn(&T) -> U) -> Contents<U> {
         let (count, _) = request.known;
@@ -162,9 +173,9 @@ impl<T: Clone> Buffer<T> {
         }
     }
 
-    /// Adds what a standby has and this buffer lacks. `convert` returns a message with its checksum and its size.
+    /// Adds what another node has and this buffer lacks. `convert` returns a message with its checksum and its size.
     ///
-    /// Positions change, so no merge may be under way. It does nothing if this buffer has had a break since the request.
+    /// Positions change, so no merge may be under way. It does nothing if this buffer has had a break or a report since the request.
     pub fn adopt<U>(
         &mut self,
         request: &Request,
@@ -179,7 +190,7 @@ impl<T: Clone> Buffer<T> {
         let Some(fence) = self.position(request.fence).filter(is_unbroken) else {
             return;
         };
-        if self.sum_of_oldest(count) != request.known {
+        if self.last_report != Some(request.report) || self.sum_of_oldest(count) != request.known {
             return;
         }
         let (mut known, mut others) = (self.messages.values().take(count), Vec::new());
