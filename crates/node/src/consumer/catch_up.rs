@@ -127,11 +127,14 @@ impl CatchUp {
     }
 
     async fn ask_standbys(&mut self, consumer: &Consumer, window: &mut Window) -> Result<()> {
-        consumer.await_listener().await;
         let progress = window.progress.as_ref().expect("`begin` has checked it");
-        if !consumer.listener.state().buffer.is_on()
-            || !standby_buffers::fetch(consumer, progress).await?
-        {
+        let ask = || async {
+            consumer.await_listener().await;
+            let is_on = consumer.listener.state().buffer.is_on();
+            Result::Ok(is_on && standby_buffers::fetch(consumer, progress).await?)
+        };
+        // A listener that has missed a leader empties its buffer at the first request, and starts again.
+        if !(ask().await? || ask().await?) {
             return Ok(());
         }
         // The buffer may lack the marks so far if it has only just started.

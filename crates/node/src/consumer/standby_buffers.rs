@@ -207,7 +207,7 @@ impl Drop for Collecting<'_> {
     }
 }
 
-/// Fills the holes in the leader's buffer as far as the standbys can. Returns whether its listener has heard the request.
+/// Fills the holes in the leader's buffer as far as the standbys can. Returns false if its listener has had a break.
 pub(super) async fn fetch(consumer: &Consumer, progress: &Progress) -> Result<bool> {
     let (listener, requested_at) = (&consumer.listener, Instant::now());
     let fence = u64::from_be_bytes(random()?);
@@ -218,7 +218,7 @@ pub(super) async fn fetch(consumer: &Consumer, progress: &Progress) -> Result<bo
         (state.buffer).request(progress.reporter(), fence, consumer.filters_checksum())
     };
     progress.publish(&Signal::Request(request)).await?;
-    if !hears(consumer, fence).await {
+    if !(hears(consumer, fence).await && listener.state().buffer.is_on_since(fence)) {
         return Ok(false);
     }
     let patience = ANSWER_TIMEOUT + ANSWER_COMMITS * consumer.node.kv().commit_time();

@@ -173,6 +173,12 @@ impl<T: Clone> Buffer<T> {
         }
     }
 
+    /// Whether it has heard this fence, and every message since.
+    pub fn is_on_since(&self, fence: u64) -> bool {
+        let last_start = self.marks.iter().rfind(|it| it.2 == Kind::Start);
+        self.is_on() && self.position(fence) > last_start.map(|it| it.1)
+    }
+
     /// Adds what another node has and this buffer lacks. `convert` returns a message with its checksum and its size.
     ///
     /// Positions change, so no merge may be under way. It does nothing if this buffer has had a break or a report since the request.
@@ -183,11 +189,8 @@ impl<T: Clone> Buffer<T> {
         convert: impl Fn(U) -> Stored<T>,
     ) {
         let (count, _) = request.known;
-        let is_unbroken = |fence: &u64| {
-            let mut later = self.marks.iter().filter(|it| it.1 > *fence);
-            self.is_on() && later.all(|it| it.2 != Kind::Start)
-        };
-        let Some(fence) = self.position(request.fence).filter(is_unbroken) else {
+        let fence = self.position(request.fence);
+        let Some(fence) = fence.filter(|_| self.is_on_since(request.fence)) else {
             return;
         };
         if self.last_report != Some(request.report) || self.sum_of_oldest(count) != request.known {
