@@ -191,9 +191,8 @@ impl Stage {
         let readings = sensor::start(self.client.messaging()).await?;
         self.until("no message was forwarded", |_| readings.borrow().sent > 0)
             .await?;
-        self.view.say(
-            "a sensor publishes 50 messages a second with QoS 0, and the leader forwards them",
-        );
+        self.view
+            .say("a sensor publishes 50 QoS 0 messages a second for the leader");
         Ok(readings)
     }
 

@@ -119,6 +119,7 @@ const PURE: [(&str, &[&str]); 6] = [
             "bytes",
             "crc32fast",
             "litemap",
+            "minicbor",
             "serde",
             "serde_json",
             "thiserror",
