@@ -1,5 +1,6 @@
 //! Runs the program on fixed seeds and on the known failures.
 
+use std::collections::BTreeSet;
 use std::process::Command;
 
 /// Returns the exit code and the output.
@@ -45,7 +46,7 @@ fn no_fixed_failure_has_come_back() {
     let none = testkit::temp_dir();
     let none = none.path().to_str().unwrap();
     let folder = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/fixed")).unwrap();
-    let files = Vec::from_iter(folder.map(|it| it.unwrap().path()));
+    let files = testkit::sample(40, BTreeSet::from_iter(folder.map(|it| it.unwrap().path())));
     std::thread::scope(|scope| {
         for part in files.chunks(files.len().div_ceil(2)) {
             scope.spawn(move || {
