@@ -57,7 +57,7 @@ pub struct ConsumerProgress {
     pub caveat: Option<&'static str>,
     /// Since when it has had every message. This and the next field apply only while it is connected.
     pub listening_since: Time,
-    /// It has handled its backlog, and no message has waited for [`MAX_LAG`] since it was last idle.
+    /// Whether the consumer has handled its backlog. A message that waits for [`MAX_LAG`] clears this until the queue is empty.
     pub is_caught_up: bool,
 }
 
